@@ -70,7 +70,7 @@ def notes(trial: Trial) -> None:
         raise Failure(f"no command in the notes has {words!r}")
 
     trial.expect("passed" in printed_by("holdfast test"), "the first suite does not say that it has passed")
-    view = Endpoint("127.0.0.1", MONITOR_PORT, "localhost", printed_by("ca.crt"))
+    view = Endpoint("127.0.0.1", MONITOR_PORT, "localhost", HOLDFAST.secret("holdfast-admin")["monitor-ca.crt"])
     login = view.ask("/api/auth/login", {"username": "admin", "password": printed_by("password").strip()})
     replace(view, token=login["token"]).ask("/api/incidents")
 
