@@ -1,6 +1,6 @@
 """The events, in an order that lets most of them share one installation."""
 
-from . import access, alerting, changes, failures, lifecycle
+from . import access, alerting, changes, everyday, failures, lifecycle
 from .installations import Guide, ReleasedWithItsPrograms, Template
 from .trial import FAILOVER_SECONDS, Event, Pages
 
@@ -10,7 +10,15 @@ EVENTS = [
     Event(access.security),
     Event(access.status_anywhere),
     Event(access.helm_test),
+    Event(everyday.helm_test_twice),
+    Event(everyday.upgrade_unchanged),
+    Event(everyday.newer_chart),
+    Event(everyday.large_number),
+    Event(everyday.restricted_namespace),
+    Event(everyday.second_namespace),
+    Event(everyday.longest_name),
     Event(changes.rollout),
+    Event(everyday.restart_everything),
     Event(changes.fewer_workers),
     Event(changes.resize),
     Event(changes.kubectl_scale, Pages.MAY),
@@ -34,6 +42,9 @@ EVENTS = [
     Event(access.rotate_passwords, is_on_request=True),
     Event(lifecycle.backup_and_restore, Pages.MAY, pause_seconds=None),
     Event(lifecycle.reinstall, Pages.MAY, pause_seconds=None),
+    # The load knows only the usual port.
+    Event(everyday.other_port, pause_seconds=None),
+    Event(everyday.larger_volumes),
     Event(alerting.alertmanager, pause_seconds=FAILOVER_SECONDS, is_last=True),
     Event(lifecycle.template, installation=Template, is_first=True, is_last=True),
     # Released programs page during a rollout if names are slow to follow.
