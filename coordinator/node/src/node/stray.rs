@@ -435,7 +435,7 @@ mod tests {
                 "host": "a",
                 "data_dir": folder.path(),
                 "enable_redundancy": true,
-                "peers": ["b:8080", "c:8080"],
+                "peers": [{"host": "b"}, {"host": "c"}],
                 "peers_are_seeds": peers_are_seeds,
             });
             let config: Config = serde_json::from_value(object).unwrap();
