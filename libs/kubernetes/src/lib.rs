@@ -107,7 +107,12 @@ impl Api {
         }
     }
 
-    async fn send<T: DeserializeOwned>(&self, method: Method, path: &str, body: Option<&Value>) -> Result<T, Error> {
+    async fn send<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<T, Error> {
         let proxy = client::http::proxy_note(&self.server);
         let unanswered = |error: &dyn std::error::Error| Error::Unanswered {
             server: self.server.clone(),
@@ -118,7 +123,8 @@ impl Api {
         let token = read(&self.account.join("token"))?;
         let is_secure = self.server.starts_with("https://");
         let ca = is_secure.then(|| self.account.join("ca.crt"));
-        let access = client::http::Access::load(None, Some(token), ca.as_deref()).map_err(|e| unanswered(&e))?;
+        let access =
+            client::http::Access::load(None, Some(token), ca.as_deref()).map_err(|e| unanswered(&e))?;
         let builder = access.builder(is_secure).map_err(|e| unanswered(&e))?;
         let http = builder.timeout(ANSWER_LIMIT).build().map_err(|e| unanswered(&e))?;
 

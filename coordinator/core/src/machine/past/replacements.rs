@@ -7,13 +7,15 @@
 //! Invariant: every entry is about a worker that has a record in the machine, which bounds their number.
 
 use crate::command::WorkerSpec;
-use crate::machine::Worker;
 use crate::machine::checksum::Canon;
+use crate::machine::{Worker, WorkerStatus};
 use api::worker::ID_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A replacement may join this long before its predecessor fails, because the predecessor first finishes its tasks.
-const OVERLAP_MS: u64 = 5 * 60_000;
+/// A replacement may join this long before a draining predecessor ends, because that one first finishes its tasks.
+const DRAIN_OVERLAP_MS: u64 = 5 * 60_000;
+/// The same for a predecessor that fails. A worker that joined earlier has enlarged the pool, so the failure is a loss.
+const FAILURE_OVERLAP_MS: u64 = 60_000;
 /// Workers that join within this time were started together, so none of them replaces another.
 const TOGETHER_MS: u64 = 10_000;
 
@@ -97,7 +99,9 @@ impl Replacements {
         let slots = worker.spec.slots;
         self.newcomers.remove(&key);
 
-        let since_ms = ended_ms.saturating_sub(OVERLAP_MS).max(key.joined_ms + TOGETHER_MS);
+        let is_draining = worker.standing == WorkerStatus::Draining;
+        let overlap_ms = if is_draining { DRAIN_OVERLAP_MS } else { FAILURE_OVERLAP_MS };
+        let since_ms = ended_ms.saturating_sub(overlap_ms).max(key.joined_ms + TOGETHER_MS);
         let Some(newcomer) =
             take_first(&mut self.newcomers, key.pool, since_ms, |new| is_large_enough(new, slots))
         else {

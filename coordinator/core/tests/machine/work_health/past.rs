@@ -125,6 +125,20 @@ fn workers_are_not_missed_if_their_replacements_joined_before_they_failed() {
 }
 
 #[test]
+fn workers_that_enlarged_the_pool_minutes_earlier_replace_nobody() {
+    let mut farm = busy_farm();
+    for id in ["new-a", "new-b", "new-c"] {
+        farm.register(id);
+    }
+    farm.run(180, 0, sound);
+    for id in ["a", "b", "c"] {
+        farm.lose(id);
+    }
+
+    assert_eq!(trends(&farm).replaced_workers, 0);
+}
+
+#[test]
 fn a_pool_is_scaled_to_zero_although_its_earlier_workers_were_lost() {
     let mut farm = Farm::of(&["old"]);
     farm.lose("old");
