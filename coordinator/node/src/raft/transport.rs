@@ -36,6 +36,7 @@ use crate::raft::queue::{Queue, Sender, queue};
 use crate::raft::snapshots::{SnapshotName, Snapshots};
 use admission::Caller;
 use api::cluster::{Goodbye, PeerStatus};
+use api::installation::Installation;
 use api::report::LinkFault;
 use api::witness::LinkQuality;
 use axum::body::Body;
@@ -405,10 +406,10 @@ impl Transport {
     /// Whether this process is new, and DNS caches may still keep it and a running peer from connecting both ways.
     ///
     /// A rollout stops the next node as soon as this one is ready. If that is the leader, the others can elect a new one
-    /// only if each reaches the other.
+    /// only if each reaches the other. Outside a pod, a restart does not change the address.
     pub fn awaits_dns(&self) -> bool {
-        let has_host_name = self.local.member.address.parse::<std::net::SocketAddr>().is_err();
-        if !has_host_name || self.began.elapsed() >= DNS_CACHE_LIMIT {
+        let is_in_pod = program::installation::own() == Installation::Kubernetes;
+        if !is_in_pod || self.began.elapsed() >= DNS_CACHE_LIMIT {
             return false;
         }
 
