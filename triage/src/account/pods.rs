@@ -42,7 +42,7 @@ pub(super) fn wording(finding: &Finding, view: &ClusterView) -> Option<Wording> 
         }
         cause => Some(Wording {
             title: Some(memory_title(cause, &finding.nodes, view)?),
-            next_step: raise_memory_limit(pod, view.memory_kill(cause, node)?),
+            next_step: raise_memory_limit(pod, view.memory_kill(cause, node)?, view),
             ..Wording::default()
         }),
     }
@@ -150,10 +150,18 @@ fn next_step(node: &str, pod: &Pod, view: &ClusterView) -> NextStep {
 
 fn undo_rollout(pod: &Pod, set: &StatefulSet) -> NextStep {
     // Without the number, a second undo would bring the broken revision back.
-    let target = set.undo_revision.map(|number| format!(" --to-revision={number}")).unwrap_or_default();
-    let undo = kubectl(pod, &format!("rollout undo {}{target}", set_resource(pod)));
-    let mut step =
-        NextStep::to("A rollout has stopped at this pod. Fix what Kubernetes reports, or undo it", undo);
+    let resource = set_resource(pod);
+    let step = match set.undo_revision {
+        Some(number) => NextStep::to(
+            "Fix what Kubernetes reports, or undo it",
+            kubectl(pod, &format!("rollout undo {resource} --to-revision={number}")),
+        ),
+        None => NextStep::to(
+            "Fix what Kubernetes reports, or go back to an earlier revision. To list those",
+            kubectl(pod, &format!("rollout history {resource}")),
+        ),
+    };
+    let mut step = step.after("A rollout has stopped at this pod.");
 
     if let Some(release) = &set.helm_release {
         let rollback = format!("helm -n {} rollback {}", shell_word(&pod.namespace), shell_word(release));
@@ -172,7 +180,9 @@ fn for_state(node: &str, pod: &Pod, view: &ClusterView) -> NextStep {
     let particular = match pod.state {
         MachineDown => pod.machine.as_deref().map(bring_machine_back),
         ScaledDown => pod.stateful_set.as_ref().map(|set| scale_back(pod, set, view)),
-        Failing => view.memory_kill(Cause::CrashLoop, node).and_then(|kill| raise_memory_limit(pod, kill)),
+        Failing => {
+            view.memory_kill(Cause::CrashLoop, node).and_then(|kill| raise_memory_limit(pod, kill, view))
+        }
         _ => None,
     };
     if let Some(step) = particular {
@@ -242,13 +252,25 @@ fn scale_back(pod: &Pod, set: &StatefulSet, view: &ClusterView) -> NextStep {
     }
 }
 
-fn raise_memory_limit(pod: &Pod, kill: &ContainerExit) -> Option<NextStep> {
+fn raise_memory_limit(pod: &Pod, kill: &ContainerExit, view: &ClusterView) -> Option<NextStep> {
     let limit = doubled(kill.memory_limit.as_ref()?)?;
     let container = shell_word(&kill.container);
     let arguments = format!("set resources {} -c {container} --limits=memory={limit}", set_resource(pod));
 
-    let mut step = NextStep::to("Raise the memory limit", kubectl(pod, &arguments))
-        .then("That restarts the nodes in turn, which may briefly stop the cluster while one is down.");
+    let raise = kubectl(pod, &arguments);
+
+    // A rollout begins with the highest ordinal, and does not wait for a lower one that is down.
+    let position = set_and_ordinal(&pod.name).map(|(_, ordinal)| ordinal.saturating_add(1));
+    let is_replaced_first = pod.stateful_set.as_ref().is_some_and(|set| Some(set.replicas) == position);
+    let would_cost_quorum = view.has_majority() && view.quorum.can_lose == 0 && !is_replaced_first;
+    let mut step = if would_cost_quorum {
+        NextStep::to("To see the pod's limit and its restarts", describe_pod(pod)).then(&format!(
+            "Raising the limit restarts a healthy node first, which briefly stops the cluster. When you can afford \
+             that, run {raise}."
+        ))
+    } else {
+        NextStep::to("Raise the memory limit", raise).then("That restarts the nodes in turn.")
+    };
     if pod.stateful_set.as_ref().is_some_and(|set| set.helm_release.is_some()) {
         step =
             step.then("To keep the limit, set it in the Helm value `coordinator.resources.limits.memory`.");
