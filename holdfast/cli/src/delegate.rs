@@ -7,7 +7,6 @@
 //! backup's file. The *local stack* is the cluster that `holdfast up` runs on this machine.
 
 use cli_base::{CliError, connection, print};
-use node_config::environment;
 use stack::binaries::Binaries;
 use stack::record::Record;
 use stack::registry;
@@ -118,7 +117,7 @@ impl Delegated {
         if let Delegated::Restore(given) = self
             && !given.has_flag("--config")
             && !given.asks_for_help()
-            && !environment::names_a_node(&environment::of_this_process())
+            && !is_in_environment_of_node()
         {
             command.arg("--config").args(configs_of_local_stack(given.backup_path())?);
         }
@@ -217,6 +216,12 @@ fn check_ask_is_supported(program: &Path, name: &str) -> Result<(), CliError> {
         )));
     }
     Ok(())
+}
+
+/// Whether this process has a node's variables, as in its container. A shell may have a `NODE_ID` for other reasons.
+fn is_in_environment_of_node() -> bool {
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    is_set("HOLDFAST_NODE_ID") || (is_set("NODE_ID") && is_set("DATA_DIR"))
 }
 
 /// The configs for a restore without `--config`, which are those of the stack that `holdfast up` created.
