@@ -271,12 +271,16 @@ async fn ask_all_nodes(client: &Client) -> (Vec<NodeAnswer>, Routes) {
     // From this host, a peer's address may lead to some other program, which must not get the token. So `peers::visit`
     // first checks that the address belongs to this cluster, and passes the result as `confirmed`.
     let ask_peer = |address: String, confirmed: Result<(), String>| {
-        let node = routes.client(client, &address);
+        let routes = &routes;
         async move {
-            match confirmed {
-                Ok(()) => ask_node(node, &address).await,
-                Err(why) => NodeAnswer { address, error: Some(why), ..NodeAnswer::default() },
-            }
+            let ask = async {
+                confirmed?;
+                let answer = ask_node(routes.client(client, &address), &address).await;
+                routes.check_answer(&address, answer.status.as_ref())?;
+                Ok::<_, String>(answer)
+            };
+            let answer = ask.await;
+            answer.unwrap_or_else(|why| NodeAnswer { address, error: Some(why), ..NodeAnswer::default() })
         }
     };
     let others = crate::peers::visit(&client.with_deadline(STATUS_LIMIT), &answered, &routes, ask_peer).await;

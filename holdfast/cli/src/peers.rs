@@ -78,6 +78,17 @@ impl Routes {
         self.relays.get(address).is_some_and(|relay| relay.via != address)
     }
 
+    /// Fails if another member than the wanted one has answered for `address`. A node that is still starting, or of an
+    /// earlier release, passes no question on.
+    pub fn check_answer(&self, address: &str, status: Option<&Status>) -> Result<(), String> {
+        match (self.relays.get(address), status) {
+            (Some(relay), Some(status)) if self.is_relayed(address) && relay.node_id != status.node_id => {
+                Err(format!("{} has answered at {} in place of {}", status.node_id, relay.via, relay.node_id))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// A client of the node that is shown under `address`.
     pub fn client(&self, client: &Client, address: &str) -> Client {
         match self.relays.get(address) {

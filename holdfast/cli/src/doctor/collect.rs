@@ -75,12 +75,20 @@ pub async fn collect(client: &Client) -> (Vec<NodeObservation>, Routes) {
 
     // A peer is asked only if it is confirmed as a node of this cluster, because the requests carry the token.
     let observe_peer = |address: String, confirmed: Result<(), String>| {
-        let node = routes.client(client, &address);
+        let routes = &routes;
         async move {
-            match confirmed {
-                Ok(()) => observe(node, &address).await,
-                Err(why) => NodeObservation { address, error: Some(why), ..NodeObservation::default() },
-            }
+            let ask = async {
+                confirmed?;
+                let node = observe(routes.client(client, &address), &address).await;
+                routes.check_answer(&address, node.report.as_ref().map(|report| &report.status))?;
+                Ok::<_, String>(node)
+            };
+            let node = ask.await;
+            node.unwrap_or_else(|why| NodeObservation {
+                address,
+                error: Some(why),
+                ..NodeObservation::default()
+            })
         }
     };
     let peers =
