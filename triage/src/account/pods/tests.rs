@@ -161,6 +161,17 @@ fn a_kill_for_memory_names_its_limit() {
 }
 
 #[test]
+fn a_higher_limit_is_not_offered_for_copying_if_its_rollout_would_stop_a_needed_voter() {
+    let exit = json!({"container": "coordinator", "exit": {"out_of_memory": true}, "memory_limit": "512Mi"});
+    let set = json!({"replicas": 5, "revision": "old"});
+    let round = with_third_pod(
+        &json!({"state": "failing", "state_ms": 15_000, "last_exit": exit, "stateful_set": set}),
+    );
+
+    assert_eq!(command(&round), "kubectl -n ci describe pod node-3");
+}
+
+#[test]
 fn machines_and_zones_come_from_kubernetes() {
     let spread = |pods: &[api::pod::Pod]| -> Check {
         let questions = Verdict::of(&observe(&[], pods)).protection.unwrap().questions;
