@@ -60,7 +60,7 @@ def voters_at(endpoint: Endpoint) -> int:
 def run_task(endpoint: Endpoint, task_id: str) -> None:
     task = {"task_id": task_id, "type": "command", "config": {"command": "true"}}
     wait_until(lambda: endpoint.ask("/api/tasks", task), f"{endpoint.name} to accept a task", 30)
-    wait_until(lambda: endpoint.ask(f"/api/tasks/{task_id}")["status"] == "completed", f"{task_id} to complete", 60)
+    wait_until(lambda: endpoint.ask(f"/api/tasks/{task_id}")["state"] == "completed", f"{task_id} to complete", 60)
 
 
 def run_helm_test(trial: Trial) -> None:
