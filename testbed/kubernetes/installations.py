@@ -65,6 +65,8 @@ class Installation:
     is_secure = False
     # Whether it has workers, a monitor and a recovery daemon.
     is_complete = True
+    # Whether its workers can run pytest from the start. Those of 0.3.0 hang in a container.
+    runs_suites = True
     # Where an operator runs `holdfast`.
     operators_pod = "coordinator-0"
 
@@ -211,6 +213,7 @@ class Released(Installation):
 
 class ReleasedWithItsPrograms(Released):
     tag = "released"
+    runs_suites = False
 
 
 class Guide(Installation):

@@ -88,6 +88,7 @@ def upgrade(trial: Trial) -> None:
         trial.log(f"upgraded to {step}")
         if installation.cluster_id() != cluster_id or not volumes <= claims():
             raise Failure(f"the move to {step} loses the cluster or a volume")
+        trial.ci.run_suite()
 
     apply_kustomization(REPOSITORY / "deploy/kubernetes/base", "lab")
     check("today's Kustomize folder")

@@ -193,7 +193,7 @@ class Trial:
         with contextlib.ExitStack() as load:
             if is_complete:
                 load.enter_context(repeating(self.read_monitor, 1))
-            if is_complete and limit:
+            if is_complete and limit and self.installation.runs_suites:
                 load.enter_context(repeating(self.ci.run_suite, 2))
             with repeating(self.client.try_to_submit, 0.3):
                 began = time.monotonic()
