@@ -29,6 +29,7 @@ security:
 # The Service `holdfast`, to which clients connect.
 service:
   type: ClusterIP
+  port: 8080
   annotations: {}
   # More names under which clients reach it, such as a load balancer's. The certificates get them too.
   extraNames: []

@@ -190,7 +190,7 @@ subjects:
 
 {{/* The variables with which `holdfast` reaches the cluster from any namespace, as the lines of a YAML map. */}}
 {{- define "holdfast.clientVariables" -}}
-HOLDFAST_COORDINATORS: {{ include "holdfast.scheme" . }}://holdfast.{{ .Release.Namespace }}.svc:8080
+HOLDFAST_COORDINATORS: {{ include "holdfast.scheme" . }}://holdfast.{{ .Release.Namespace }}.svc:{{ int .Values.service.port }}
 {{- if .Values.security.enabled }}
 HOLDFAST_CA: /etc/holdfast/secret/ca.crt
 HOLDFAST_TOKEN_FILE: /etc/holdfast/secret/token

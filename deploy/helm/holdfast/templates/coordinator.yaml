@@ -115,8 +115,11 @@ spec:
   selector:
     app: coordinator
   ports:
-    - port: 8080
+    - port: {{ int .Values.service.port }}
       name: coordinator
+      {{- if ne (int .Values.service.port) 8080 }}
+      targetPort: 8080
+      {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -46,7 +46,7 @@ spec:
             - --listen={{ include "holdfast.anyAddress" . }}:8090
             - --output-dir=/data
             - --recovery={{ $scheme }}://recovery:8070
-            - --client-url={{ $scheme }}://holdfast:8080
+            - --client-url={{ $scheme }}://holdfast:{{ int .Values.service.port }}
             {{- if $hasConfig }}
             - --config={{ include "holdfast.configFolder" . }}/monitor.json
             {{- end }}
