@@ -58,7 +58,7 @@ class Client:
 
         def ask() -> str:
             try:
-                return str(self.installation.client().ask(f"/api/tasks/{task_id}")["status"])
+                return str(self.installation.client().ask(f"/api/tasks/{task_id}")["state"])
             except Refusal as refusal:
                 if refusal.status == 404:
                     return "unknown"
