@@ -144,8 +144,8 @@ fn every_file_that_the_documents_name_exists() {
         for word in &page.words {
             let is_path = word.split_once('/').is_some_and(|(first, _)| folders.contains(first));
             let is_plain = word.chars().all(|c| c.is_alphanumeric() || "/._-@".contains(c));
-            let is_label = word == api::worker::ONLY_LABEL;
-            if is_path && is_plain && !is_label && !root().join(word).exists() {
+            let is_label_or_annotation = word == api::worker::ONLY_LABEL || word == "holdfast/replicas";
+            if is_path && is_plain && !is_label_or_annotation && !root().join(word).exists() {
                 wrong.push(format!("{}: {word}", page.path.display()));
             }
         }
