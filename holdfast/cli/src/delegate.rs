@@ -218,10 +218,10 @@ fn check_ask_is_supported(program: &Path, name: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Whether this process has a node's variables, as in its container. A shell may have a `NODE_ID` for other reasons.
+/// Whether this process has a node's variables, as in its container. An operator's shell may have only some of them.
 fn is_in_environment_of_node() -> bool {
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    is_set("HOLDFAST_NODE_ID") || (is_set("NODE_ID") && is_set("DATA_DIR"))
+    is_set("HOLDFAST_NODE_ID") || ["NODE_ID", "HOST", "DATA_DIR"].into_iter().all(is_set)
 }
 
 /// The configs for a restore without `--config`, which are those of the stack that `holdfast up` created.
