@@ -24,10 +24,13 @@ const PLAIN_CONNECT_LIMIT: Duration = Duration::from_millis(200);
 /// Serves the request, unless it names another member.
 pub(super) async fn serve_or_relay(app: &App, request: Request, next: Next) -> ApiResult<Response> {
     let named = request.headers().get(FOR_NODE).filter(|named| **named != percent_encode(app.node.node_id()));
-    let Some(named) = named.filter(|_| request.method() == Method::GET && directions::needs_role(&request))
-    else {
+    let Some(named) = named else {
         return orders::as_node(app, request, next).await;
     };
+    let may_be_relayed = request.method() == Method::GET && directions::needs_role(&request);
+    if !may_be_relayed {
+        return orders::as_node(app, request, next).await;
+    }
 
     let Some(peer) = app.node.peers().into_iter().find(|peer| *named == percent_encode(&peer.node_id)) else {
         let why = "this node does not know the member that the request is meant for; ask another node";
