@@ -310,7 +310,10 @@ impl SourcedVerdict {
 
     /// Returns a line that says what could not be checked, unless the verdict is the monitor's, which has checked it.
     pub fn not_checked_line(&self) -> Option<String> {
-        let what = self.not_checked.as_ref().filter(|_| self.source != Source::Monitor)?;
+        if self.source == Source::Monitor {
+            return None;
+        }
+        let what = self.not_checked.as_ref()?;
         Some(format!("({what})"))
     }
 

@@ -44,7 +44,7 @@ pub fn access_of_node(config: &Config, token_id: String) -> Result<Access, Error
         token = Some(issued.map_err(|e| Error::Config(e.to_string()))?.0);
     }
 
-    let ca = config.ca_path.as_deref().filter(|_| config.enable_tls);
+    let ca = if config.enable_tls { config.ca_path.as_deref() } else { None };
     Ok(Access::load(None, token, ca).map_err(ClientError::from)?.without_proxy())
 }
 

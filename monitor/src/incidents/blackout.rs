@@ -272,7 +272,10 @@ impl Recorder {
         view: &ClusterView,
     ) -> Option<usize> {
         let are_in_pods = finding.nodes.iter().any(|node| view.pod(node).is_some());
-        self.newest_record_during(blackout, Cause::CannotStart).filter(|_| are_in_pods)
+        if !are_in_pods {
+            return None;
+        }
+        self.newest_record_during(blackout, Cause::CannotStart)
     }
 
     /// Records the blackout as an outage that ended at `until`, and charges it to one record that names all affected nodes.

@@ -173,6 +173,7 @@ fn stays_down(node: &str, incident: &Incident, input: &PlanInput<'_>) -> bool {
 /// The remedy for a node whose process does not answer. It is started only if its host proves that the process is gone.
 fn crash_remedy(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     match &incident.proof {
+        // A start would fail, or might lose the pod.
         Proof::Dead | Proof::Unclear(_) | Proof::NoActuator
             if input.observation.cluster.has_ended_on_failed_disk(node) =>
         {
@@ -183,6 +184,8 @@ fn crash_remedy(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remed
                 format!("{node} is left to Kubernetes to restart, because a new pod for it might not run");
             if input.age_ms < PENDING_GRACE_MS { Remedy::Wait(why) } else { needs_operator(why) }
         }
+
+        // The process is gone.
         Proof::Dead => Remedy::one(Action::StartProcess, node),
         // A node that was stopped on purpose stays down. `was_stopped` comes from the audit, because the peers may have
         // forgotten that the node announced its shutdown.
@@ -190,6 +193,8 @@ fn crash_remedy(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remed
             "{node} was stopped on purpose, and its data directory is empty now; it stays down until you start it"
         )),
         Proof::Emptied => emptied_remedy(node, input.observation),
+
+        // The process may still run, or come back by itself.
         Proof::Alive { .. } if input.age_ms < STARTING_GRACE_MS => {
             Remedy::Wait("the process is alive and may be starting".into())
         }
@@ -199,6 +204,8 @@ fn crash_remedy(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remed
         Proof::Pending(why) if input.age_ms < PENDING_GRACE_MS => Remedy::Wait(why.clone()),
         Proof::Pending(why) => blocked(format!("{node} has not come back: {why}")),
         Proof::Unclear(why) => blocked(format!("it is not clear whether the process is dead: {why}")),
+
+        // Only the operator starts the node.
         Proof::Stopped { at_ms } => {
             let at = at_ms.and_then(|ms| Timestamp::from_millisecond(i64::try_from(ms).ok()?).ok());
             let at = at.map(|at| at.strftime(" at %Y-%m-%d %H:%M UTC").to_string()).unwrap_or_default();

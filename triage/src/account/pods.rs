@@ -80,19 +80,19 @@ fn is_being_replaced(pod: &Pod) -> bool {
 
 fn title(pod: &Pod, nodes: &[String]) -> Option<String> {
     use PodState::*;
+
+    // These two titles name a value from the pod.
+    if let (MachineDown, [node], Some(machine)) = (&pod.state, nodes, &pod.machine) {
+        return Some(format!("The machine {machine}, which runs {node}, is not ready"));
+    }
+    if pod.state == ScaledDown {
+        let replicas = pod.stateful_set.as_ref()?.replicas;
+        let title = fill("NODE [has|have] no pod, because the StatefulSet was scaled to", "NODE", nodes, "");
+        return Some(format!("{title} {replicas}"));
+    }
+
     let template = match pod.state {
-        MachineDown => match (nodes, &pod.machine) {
-            ([node], Some(machine)) => {
-                return Some(format!("The machine {machine}, which runs {node}, is not ready"));
-            }
-            _ => "Kubernetes has lost contact with the [machine|machines] of NODE",
-        },
-        ScaledDown => {
-            let replicas = pod.stateful_set.as_ref()?.replicas;
-            let title =
-                fill("NODE [has|have] no pod, because the StatefulSet was scaled to", "NODE", nodes, "");
-            return Some(format!("{title} {replicas}"));
-        }
+        MachineDown => "Kubernetes has lost contact with the [machine|machines] of NODE",
         ImageUnavailable => "NODE can't start, because Kubernetes can't pull [its|their] image",
         Unschedulable => "NODE can't start, because Kubernetes finds no machine for [its pod|their pods]",
         Misconfigured => "NODE can't start, because Kubernetes can't create [its container|their containers]",
@@ -106,6 +106,7 @@ fn title(pod: &Pod, nodes: &[String]) -> Option<String> {
         Missing => "Kubernetes has no pod for NODE",
         _ => return None,
     };
+
     Some(fill(template, "NODE", nodes, "a node"))
 }
 
@@ -123,7 +124,10 @@ fn memory_title(cause: Cause, nodes: &[String], view: &ClusterView) -> Option<St
 fn next_step(node: &str, pod: &Pod, view: &ClusterView) -> NextStep {
     use PodState::*;
     let is_template_blameless = matches!(pod.state, MachineDown | ScaledDown | Terminating | Evicted);
-    let Some(set) = pod.stateful_set.as_ref().filter(|_| !is_template_blameless) else {
+    if is_template_blameless {
+        return for_state(node, pod, view);
+    }
+    let Some(set) = &pod.stateful_set else {
         return for_state(node, pod, view);
     };
 

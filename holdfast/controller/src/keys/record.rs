@@ -101,7 +101,10 @@ impl Record {
     }
 
     pub fn parse(stored: &Secret) -> Result<Record, Error> {
-        let text = stored.files.get(FILE).filter(|_| stored.is_managed);
+        if !stored.is_managed {
+            return Err(Error::RecordUnusable);
+        }
+        let text = stored.files.get(FILE);
         text.and_then(|text| serde_json::from_str(text).ok()).ok_or(Error::RecordUnusable)
     }
 

@@ -41,7 +41,7 @@ pub fn list(
     problems: &mut Problems,
 ) -> Result<String, Error> {
     let admin = Holder::Admin.secret();
-    let supplied_name = found.value(admin, "username").filter(|_| found.is_supplied(admin));
+    let supplied_name = if found.is_supplied(admin) { found.value(admin, "username") } else { None };
     let admin_name = supplied_name.map_or(ADMIN, str::trim);
     let admin_password = found.supplied(admin, "password")?.unwrap_or(admin_password);
     let entries = found.get(USERS).map(|secret| &secret.files);

@@ -103,7 +103,10 @@ impl ContainerStatus {
 
     /// How the container has ended. `None` while it runs.
     pub fn end(&self) -> Option<&Terminated> {
-        self.last_end().filter(|_| self.state.running.is_none())
+        if self.state.running.is_some() {
+            return None;
+        }
+        self.last_end()
     }
 }
 
