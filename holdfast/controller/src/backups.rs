@@ -54,7 +54,7 @@ impl Schedule {
         if !is_due(&list(folder)?, &serving.cluster_id, self.backup_at, Timestamp::now()) {
             return Ok(());
         }
-        // Backups pause during a restore, but go on while Kubernetes' API is down.
+        // Backups pause during a restore, but continue while Kubernetes' API is down.
         if let Ok(Some(_)) = unfinished_order(context.api).await {
             return Ok(());
         }

@@ -125,14 +125,14 @@ pub enum Error {
     #[error("a rotation of {kind} is unfinished; finish it first with `holdfast kubernetes rotate {kind}`")]
     OtherRotation { kind: String },
     #[error(
-        "the rotation still waits for {waits_for}. It goes on by itself; run this command again to follow it"
+        "the rotation still waits for {waits_for}. It continues by itself; run this command again to follow it"
     )]
     StillWaiting { waits_for: String },
     #[error("{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("; "))]
     Many(Vec<Error>),
 }
 
-/// The errors of a pass that goes on in spite of them.
+/// The errors of a pass that continues in spite of them.
 #[derive(Default)]
 struct Problems(Vec<Error>);
 

@@ -16,7 +16,7 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the command waits for one thing. A worker may need minutes to drain.
 const WAIT_LIMIT: Duration = Duration::from_secs(15 * 60);
 
-/// Replace one kind of key without an outage. This takes five to ten minutes, and goes on if you interrupt the command.
+/// Replace one kind of key without an outage. This takes five to ten minutes, and continues if you interrupt the command.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RotateArguments {
     /// What to replace.

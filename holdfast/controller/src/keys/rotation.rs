@@ -73,7 +73,7 @@ impl Record {
         self.rotation.as_ref().is_some_and(|rotation| matches!(rotation.progress, Progress::WaitsFor(_)))
     }
 
-    /// Begins a rotation, or lets an unfinished one of the same kind go on. Begins none if the last one's end has yet to be
+    /// Begins a rotation, or resumes an unfinished one of the same kind. Begins none if the last one's end has yet to be
     /// reported.
     pub fn order_rotation(&mut self, kind: Kind, is_stepwise: bool, now_s: u64) -> Result<(), Error> {
         if let Some(other) = self.rotation.as_ref().filter(|rotation| rotation.kind != kind) {

@@ -39,7 +39,7 @@ pub struct RestoreArguments {
     /// Restore the backup although it was restored within the last hour.
     #[arg(long)]
     again: bool,
-    /// How long to follow the restore. It goes on afterwards.
+    /// How long to follow the restore. It continues afterwards.
     #[arg(long, value_name = "N", default_value_t = 3600)]
     wait_seconds: u64,
 }
@@ -103,7 +103,7 @@ impl RestoreArguments {
             waits_for: None,
         };
         State::write(api, RESTORE, json!(order)).await?;
-        print::say("The restore has begun, and goes on even if this command is interrupted.");
+        print::say("The restore has begun, and continues even if this command is interrupted.");
         self.follow(api, &order).await
     }
 
@@ -159,7 +159,7 @@ impl RestoreArguments {
                 let restored = restored_nodes(api, order).await.ok();
                 let advice = advice_on_cancelling(restored.as_deref(), &api.namespace()?);
                 return Err(Error::Unfinished(format!(
-                    "{waits_for}. It goes on, and the same command follows it again. {advice}"
+                    "{waits_for}. The restore continues, and the same command follows it again. {advice}"
                 )));
             }
             notice.print_if_changed(print::visible(&waits_for));
