@@ -79,6 +79,16 @@ struct NodeAnswer {
     refused: bool,
 }
 
+impl crate::peers::Answer for NodeAnswer {
+    fn status(&self) -> Option<&Status> {
+        self.status.as_ref()
+    }
+
+    fn failed(address: String, why: String) -> Self {
+        NodeAnswer { address, error: Some(why), ..NodeAnswer::default() }
+    }
+}
+
 impl NodeAnswer {
     fn tone(&self) -> Tone {
         match self.status.as_ref().map(|status| status.role) {
@@ -268,21 +278,7 @@ async fn ask_all_nodes(client: &Client) -> (Vec<NodeAnswer>, Routes) {
     }));
     let routes = Routes::find(client, &answered).await;
 
-    // From this host, a peer's address may lead to some other program, which must not get the token. So `peers::visit`
-    // first checks that the address belongs to this cluster, and passes the result as `confirmed`.
-    let ask_peer = |address: String, confirmed: Result<(), String>| {
-        let routes = &routes;
-        async move {
-            let ask = async {
-                confirmed?;
-                let answer = ask_node(routes.client(client, &address), &address).await;
-                routes.check_answer(&address, answer.status.as_ref())?;
-                Ok::<_, String>(answer)
-            };
-            let answer = ask.await;
-            answer.unwrap_or_else(|why| NodeAnswer { address, error: Some(why), ..NodeAnswer::default() })
-        }
-    };
+    let ask_peer = |peer: Client, address: String| async move { ask_node(peer, &address).await };
     let others = crate::peers::visit(&client.with_deadline(STATUS_LIMIT), &answered, &routes, ask_peer).await;
     nodes.extend(others);
 

@@ -25,6 +25,15 @@ pub struct Answered<'a> {
     pub relays: bool,
 }
 
+/// What a command learns by asking one node.
+pub trait Answer {
+    /// The node's status, if it has sent one.
+    fn status(&self) -> Option<&Status>;
+
+    /// Stands in for the answer of a peer that was not asked, or in whose place another member has answered.
+    fn failed(address: String, why: String) -> Self;
+}
+
 /// A member as one of the answering nodes lists it.
 struct ListedPeer<'a> {
     peer: &'a PeerStatus,
@@ -80,7 +89,7 @@ impl Routes {
 
     /// Fails if another member than the wanted one has answered for `address`. A node that is still starting, or of an
     /// earlier release, passes no question on.
-    pub fn check_answer(&self, address: &str, status: Option<&Status>) -> Result<(), String> {
+    fn check_answer(&self, address: &str, status: Option<&Status>) -> Result<(), String> {
         match (self.relays.get(address), status) {
             (Some(relay), Some(status)) if self.is_relayed(address) && relay.node_id != status.node_id => {
                 Err(format!("{} has answered at {} in place of {}", status.node_id, relay.via, relay.node_id))
@@ -90,7 +99,7 @@ impl Routes {
     }
 
     /// A client of the node that is shown under `address`.
-    pub fn client(&self, client: &Client, address: &str) -> Client {
+    fn client(&self, client: &Client, address: &str) -> Client {
         match self.relays.get(address) {
             Some(relay) => client.at(&relay.via).for_node(&relay.node_id),
             None => client.at(address),
@@ -153,28 +162,37 @@ fn remark(entry: &Answered<'_>, peers: &[ListedPeer<'_>]) -> Option<String> {
     Some(remark)
 }
 
-/// Calls `visit_address` concurrently for each peer of the `answered` nodes that has not been asked yet.
+/// Calls `ask` concurrently for each peer of the `answered` nodes that has not been asked yet.
 ///
-/// The callback gets the peer's address, and the result of checking that this address belongs to the cluster. An error
-/// says why the address must not be sent the token.
-pub async fn visit<T, F: Future<Output = T>>(
+/// `ask` gets a client of the peer, and the address under which the peer is shown.
+pub async fn visit<T: Answer, F: Future<Output = T>>(
     client: &Client,
     answered: &[Answered<'_>],
     routes: &Routes,
-    visit_address: impl Fn(String, Result<(), String>) -> F,
+    ask: impl Fn(Client, String) -> F,
 ) -> Vec<T> {
-    let visit_address = &visit_address;
+    let ask = &ask;
     let mut visits = Vec::new();
     for ListedPeer { peer, cluster_id } in unasked_peers(client, answered) {
         visits.push(async move {
+            // From this host, a peer's address may lead to some other program, which must not get the token.
+            let address = &peer.address;
             let confirmed = match cluster_id {
                 // The token goes only to the entry, which the user has named.
-                _ if routes.is_relayed(&peer.address) => Ok(()),
-                Some(cluster_id) => client.confirm_peer(&peer.address, cluster_id).await,
+                _ if routes.is_relayed(address) => Ok(()),
+                Some(cluster_id) => client.confirm_peer(address, cluster_id).await,
                 // A node without a cluster names the peers in its config.
                 None => Ok(()),
             };
-            visit_address(peer.address.clone(), confirmed.map_err(|why| why.to_string())).await
+            if let Err(why) = confirmed {
+                return T::failed(address.clone(), why.to_string());
+            }
+
+            let answer = ask(routes.client(client, address), address.clone()).await;
+            match routes.check_answer(address, answer.status()) {
+                Ok(()) => answer,
+                Err(why) => T::failed(address.clone(), why),
+            }
         });
     }
 

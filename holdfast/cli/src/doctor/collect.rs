@@ -1,7 +1,7 @@
 //! Collects each node's report, diagnostic documents and metrics. Every node answers for itself, so no leader is needed.
 
 use crate::peers::{Answered, Routes};
-use api::cluster::Report;
+use api::cluster::{Report, Status};
 use client::Client;
 use futures_util::future::join_all;
 use node_config::effective::remove_secrets;
@@ -60,6 +60,16 @@ impl NodeObservation {
     }
 }
 
+impl crate::peers::Answer for NodeObservation {
+    fn status(&self) -> Option<&Status> {
+        self.report.as_ref().map(|report| &report.status)
+    }
+
+    fn failed(address: String, why: String) -> Self {
+        NodeObservation { address, error: Some(why), ..NodeObservation::default() }
+    }
+}
+
 /// Collects from the nodes at the client's addresses, and then from the peers that those nodes name.
 pub async fn collect(client: &Client) -> (Vec<NodeObservation>, Routes) {
     let mut given: Vec<String> = client.addresses().to_vec();
@@ -73,24 +83,7 @@ pub async fn collect(client: &Client) -> (Vec<NodeObservation>, Routes) {
     }));
     let routes = Routes::find(client, &answered).await;
 
-    // A peer is asked only if it is confirmed as a node of this cluster, because the requests carry the token.
-    let observe_peer = |address: String, confirmed: Result<(), String>| {
-        let routes = &routes;
-        async move {
-            let ask = async {
-                confirmed?;
-                let node = observe(routes.client(client, &address), &address).await;
-                routes.check_answer(&address, node.report.as_ref().map(|report| &report.status))?;
-                Ok::<_, String>(node)
-            };
-            let node = ask.await;
-            node.unwrap_or_else(|why| NodeObservation {
-                address,
-                error: Some(why),
-                ..NodeObservation::default()
-            })
-        }
-    };
+    let observe_peer = |peer: Client, address: String| async move { observe(peer, &address).await };
     let peers =
         crate::peers::visit(&client.with_deadline(REQUEST_TIMEOUT), &answered, &routes, observe_peer).await;
 
