@@ -117,7 +117,7 @@ impl Delegated {
         if let Delegated::Restore(given) = self
             && !given.has_flag("--config")
             && !given.asks_for_help()
-            && !is_in_environment_of_node()
+            && !has_node_config_in_environment()
         {
             command.arg("--config").args(configs_of_local_stack(given.backup_path())?);
         }
@@ -218,8 +218,11 @@ fn check_ask_is_supported(program: &Path, name: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Whether this process has a node's variables, as in its container. An operator's shell may have only some of them.
-fn is_in_environment_of_node() -> bool {
+/// Whether this process's variables are a node's config, as in the node's container.
+///
+/// This is stricter than [`node_config::environment::names_a_node`], for which a bare `NODE_ID` is enough. The runbooks
+/// have the operator export `NODE_ID` and `DATA_DIR`, and that shell must not be taken for a node's.
+fn has_node_config_in_environment() -> bool {
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     is_set("HOLDFAST_NODE_ID") || ["NODE_ID", "HOST", "DATA_DIR"].into_iter().all(is_set)
 }
