@@ -40,6 +40,12 @@ struct Batch<'a> {
     tasks: Vec<&'a NewTask>,
 }
 
+impl<'a> Batch<'a> {
+    fn of(tasks: &'a [OutgoingTask]) -> Self {
+        Batch { tasks: tasks.iter().map(|task| &task.body).collect() }
+    }
+}
+
 /// Submits all tasks. Each batch is retried for up to `give_up_after`.
 ///
 /// If no client follows a run, the cluster finishes that run once it is idle. That can happen between two batches. If
@@ -54,7 +60,7 @@ pub async fn send(
     let mut sent = SendOutcome::default();
     for part in batches(tasks) {
         screen.set_activity(format!("{} of {} tasks submitted", sent.taken, tasks.len()));
-        let batch = Batch { tasks: part.iter().map(|task| &task.body).collect() };
+        let batch = Batch::of(part);
         let answer = send_batch(client, &batch, run_to_keep_open, give_up_after, screen).await;
         let answer = answer.map_err(|source| SendError { sent, total: tasks.len(), source })?;
 
@@ -67,10 +73,7 @@ pub async fn send(
 /// Tries once to submit as many of the first tasks as fit into one request. Returns their number.
 pub async fn try_first_batch(client: &Client, tasks: &[OutgoingTask]) -> Result<usize, ClientError> {
     let Some(&part) = batches(tasks).first() else { return Ok(0) };
-    let batch = Batch { tasks: part.iter().map(|task| &task.body).collect() };
-
-    let client = client.with_deadline(TRY_LIMIT);
-    client.post::<_, BatchSubmitted>(BATCH_PATH, &batch, Repeat::Idempotent).await?;
+    post_once::<_, BatchSubmitted>(client, BATCH_PATH, &Batch::of(part), TRY_LIMIT).await?;
     Ok(part.len())
 }
 
@@ -105,6 +108,17 @@ async fn send_batch(
     }
 }
 
+/// Makes one try of an idempotent request, which may take up to `limit`.
+async fn post_once<B: Serialize, T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    body: &B,
+    limit: Duration,
+) -> Result<T, ClientError> {
+    let client = client.with_deadline(limit);
+    client.post(path, body, Repeat::Idempotent).await
+}
+
 /// Repeats an idempotent request until the cluster takes or refuses it, or until `give_up_after` has passed.
 pub async fn post_until_answered<B: Serialize, T: DeserializeOwned>(
     client: &Client,
@@ -113,11 +127,11 @@ pub async fn post_until_answered<B: Serialize, T: DeserializeOwned>(
     give_up_after: Duration,
     screen: &Screen,
 ) -> Result<T, ClientError> {
-    let client = client.with_deadline(TRY_LIMIT.min(give_up_after.max(Duration::from_millis(100))));
+    let try_limit = TRY_LIMIT.min(give_up_after.max(Duration::from_millis(100)));
     let started = Instant::now();
     let mut has_warned = false;
     loop {
-        let error = match client.post(path, body, Repeat::Idempotent).await {
+        let error = match post_once(client, path, body, try_limit).await {
             Ok(answer) => return Ok(answer),
             Err(error) => error,
         };
