@@ -9,9 +9,7 @@
 //! itself may be too hard to reach.
 
 use super::detail::Detail;
-use super::measures::{
-    COUNTED_SECONDS, interruptions, is_slow, service_counter_growth, votes_outlast_timeout,
-};
+use super::measures::{COUNTED_SECONDS, dropouts_by_kind, interruptions, is_slow, votes_outlast_timeout};
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing};
@@ -158,10 +156,8 @@ fn faulty_node(name: &str, now: &ClusterView, window: &Window, limits: &Limits) 
 /// node's own count of isolations still rises, because each stray packet ends one.
 pub(crate) fn often_isolated_voter(now: &ClusterView, window: &Window) -> Option<String> {
     let is_often_isolated = |name: &&String| {
-        let grown = |counter| service_counter_growth(now, window, name, RELAPSE.as_secs_f64(), counter);
-        let isolations = grown(|service| service.isolations);
-        let stalls = grown(|service| service.stalls);
-        isolations.saturating_sub(stalls) >= NODE_INTERRUPTIONS
+        let dropouts = dropouts_by_kind(now, window, name, RELAPSE.as_secs_f64());
+        dropouts.isolations.saturating_sub(dropouts.stalls) >= NODE_INTERRUPTIONS
     };
 
     let isolated = Vec::from_iter(now.quorum.voters.iter().filter(is_often_isolated));

@@ -66,14 +66,27 @@ pub(super) fn votes_outlast_timeout(view: &ClusterView, window: &Window) -> Opti
     (best_ms > timeout_ms as f64).then_some((best_ms, timeout_ms))
 }
 
+/// How often a node dropped out, by kind. A stall may count as an isolation too.
+pub(super) struct Dropouts {
+    pub stalls: u64,
+    /// How often the node lost all its peers.
+    pub isolations: u64,
+}
+
+/// The node's stalls and isolations in the last `seconds`.
+pub(super) fn dropouts_by_kind(view: &ClusterView, window: &Window, name: &str, seconds: f64) -> Dropouts {
+    let grown = |counter| service_counter_growth(view, window, name, seconds, counter);
+    Dropouts { stalls: grown(|service| service.stalls), isolations: grown(|service| service.isolations) }
+}
+
 /// How often the node stalled or lost all its peers in the last `seconds`.
 pub(super) fn dropouts(view: &ClusterView, window: &Window, name: &str, seconds: f64) -> u64 {
-    let grown = |counter| service_counter_growth(view, window, name, seconds, counter);
-    grown(|service| service.stalls).max(grown(|service| service.isolations))
+    let Dropouts { stalls, isolations } = dropouts_by_kind(view, window, name, seconds);
+    stalls.max(isolations)
 }
 
 /// By how much a counter of the node grew in the last `seconds`.
-pub(super) fn service_counter_growth(
+fn service_counter_growth(
     view: &ClusterView,
     window: &Window,
     name: &str,

@@ -14,7 +14,7 @@
 //!   leadership that a stall forced. No more changes count than there were such events.
 
 use super::measures::{
-    SLOW_VOTES_SECONDS, dropouts, service_counter_growth, typical_sync_ms, votes_outlast_timeout,
+    SLOW_VOTES_SECONDS, dropouts, dropouts_by_kind, typical_sync_ms, votes_outlast_timeout,
 };
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
@@ -150,7 +150,7 @@ fn unstable_leadership(now: &ClusterView, window: &Window, limits: &Limits) -> O
 /// then lost its peers while it was running, which points to its link.
 fn voter_with_faulty_link<'a>(view: &'a ClusterView, window: &Window) -> Option<(&'a String, u64)> {
     let (name, dropout_count) = least_stable_voter(view, window)?;
-    let stalls = service_counter_growth(view, window, name, MINUTE_SECONDS, |service| service.stalls);
+    let stalls = dropouts_by_kind(view, window, name, MINUTE_SECONDS).stalls;
     (stalls * 2 < dropout_count).then_some((name, dropout_count))
 }
 
