@@ -251,6 +251,7 @@ fn an_election_is_an_outage_only_once_it_outlasts_the_patience_of_the_nodes() {
     let mut scene = Scene::new(3);
     scene.calm(2);
     assert!(scene.round(electing).0.service.state.accepts_tasks());
+    assert!(scene.round(electing).0.service.state.accepts_tasks(), "two rounds prove only one second");
     assert!(scene.round(electing).0.service.is_out());
 
     let elected = |a: &mut Answers| (1..=3).for_each(|n| a.report(n).status.commit_index = 1);

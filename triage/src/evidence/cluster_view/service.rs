@@ -27,6 +27,9 @@ use serde::{Deserialize, Serialize};
 
 /// Writes that wait or fail for this long are an outage.
 pub const OUTAGE_MS: u64 = 1_500;
+/// How long after the last round with a leader an election is an outage. That leader may have lasted until just before
+/// the next round, usually a second later, so an earlier round does not prove [`OUTAGE_MS`] without one.
+const ELECTION_MS: u64 = OUTAGE_MS + 1_000;
 /// A write waits for the rest of the running sync and then for its own, so syncs this long make it late.
 const LATE_SYNC_MS: u64 = OUTAGE_MS * 2 / 3;
 /// An outage this long is an incident even without a known cause. So are shorter ones that add up to it.
@@ -352,8 +355,8 @@ fn is_brief_election(view: &ClusterView, memory: &Memory) -> bool {
     };
 
     // A higher commit index proves that there was a leader since the last round, even if both rounds caught an election.
-    // The current election is then younger than it seems, so the limit is tripled.
-    let limit_ms = if view.highest_commit > memory.highest_commit { 3 * OUTAGE_MS } else { OUTAGE_MS };
+    // The current election is then younger than it seems, so it gets longer.
+    let limit_ms = if view.highest_commit > memory.highest_commit { 3 * OUTAGE_MS } else { ELECTION_MS };
     let was_serving_recently = memory.service.accepts_tasks()
         && memory.majority_led_at.is_some_and(|at| seconds_between(at, view.at) * 1e3 < limit_ms as f64);
     if !was_serving_recently {
