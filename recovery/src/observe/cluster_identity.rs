@@ -9,6 +9,7 @@
 use crate::audit::incident_history::IncidentHistory;
 use crate::observe::incidents::{Incident, Proof};
 use crate::observe::observation::Observation;
+use api::report::NodeFacts;
 use std::collections::BTreeSet;
 use triage::Cause;
 
@@ -58,14 +59,22 @@ pub fn compare(observation: &Observation, history: &IncidentHistory) -> Comparis
         return unrecorded.map_or(Comparison::Known, |origin| adopt_restored(known, origin));
     }
 
-    // Another cluster answers. Adopt it if it was restored from a backup of the known one.
+    // Another cluster answers. Adopt it if it is an intended restore.
+    let no_facts = NodeFacts::default();
+    let facts_of = |node: &str| observation.cluster.node(node).map_or(&no_facts, |view| &view.facts);
     let restored = observation.reports().find_map(|(node, report)| {
-        let installation = observation.cluster.node(node).and_then(|view| view.facts.installation.as_ref());
-        let origin = history.predecessors.origin_of(known, &report.status, installation);
+        let origin = history.predecessors.origin_of(known, &report.status, facts_of(node));
         report.status.cluster_id.as_ref().zip(origin)
     });
     if let Some((id, origin)) = restored {
         return adopt_restored(id, origin);
+    }
+
+    let is_undecided = observation
+        .reports()
+        .any(|(node, report)| history.predecessors.may_be_new_restore(&report.status, facts_of(node)));
+    if is_undecided {
+        return Comparison::Known;
     }
 
     // The cluster is neither the known one nor restored from it, so only an operator can accept it.

@@ -2,7 +2,9 @@
 
 use crate::detectors::finding::FaultKind;
 use crate::fixture::{Answers, Scene, only};
+use api::change::{Change, ChangeKind, ReportedChange};
 use api::cluster::Role;
+use api::installation::Installation;
 
 #[test]
 fn two_leaders_of_one_term_are_proof_at_once() {
@@ -165,4 +167,33 @@ fn a_backup_of_any_predecessor_may_be_restored_again() {
     }
     assert_eq!(titles("b", "a"), "cluster replaced", "old data is no new restore");
     assert_eq!(titles("f", "foreign"), "cluster replaced");
+}
+
+#[test]
+fn on_kubernetes_a_foreign_backup_is_accepted_but_foreign_volumes_are_not() {
+    let is_replaced = |scene: &mut Scene, is_in_maintenance: bool, restore_age_ms: Option<u64>| {
+        let (view, _) = scene.rounds(2, |a| {
+            belong_to(a, "restored", 5);
+            for n in 1..=3 {
+                let status = &mut a.report(n).status;
+                status.restored_from = Some("foreign".into());
+                status.maintenance.enabled = is_in_maintenance;
+                status.uptime_seconds = 5.0;
+
+                let restore = Change::new(jiff::Timestamp::UNIX_EPOCH, ChangeKind::Restore, "node", "data");
+                let facts = a.facts(n);
+                facts.installation = Some(Installation::Kubernetes);
+                facts.changes.extend(restore_age_ms.map(|age_ms| ReportedChange::new(restore, age_ms)));
+            }
+        });
+        view.lost_cluster.is_some()
+    };
+
+    assert!(is_replaced(Scene::new(3).calm(2), false, Some(3_600_000)));
+
+    let mut scene = Scene::new(3);
+    scene.calm(2);
+    assert!(!is_replaced(&mut scene, true, None), "the nodes have yet to record the restore");
+    assert!(!is_replaced(&mut scene, true, Some(1_000)));
+    assert_eq!(scene.memory.cluster().unwrap().cluster_id, "restored");
 }

@@ -5,8 +5,8 @@
 //!
 //! Invariant: a cluster that is gone is not forgotten just because another cluster answers at its addresses. Nodes whose
 //! data has vanished create a new, empty cluster and report that all is well. Only an observer that remembers the old
-//! cluster can notice the loss. The new cluster is accepted only if it was restored from the lost cluster or one of its
-//! predecessors, or if the observer asks none of the old addresses any more.
+//! cluster can notice the loss. The new cluster is accepted only if it is an intended restore
+//! ([`Predecessors::origin_of`]), or if the observer asks none of the old addresses any more.
 
 use super::worker_silence::WorkerSilence;
 use super::{ClusterView, NodeView, reporting};
@@ -129,7 +129,7 @@ pub struct KnownCluster {
 
 impl KnownCluster {
     fn was_restored_as(&self, node: &NodeView, status: &Status) -> bool {
-        self.predecessors.origin_of(&self.cluster_id, status, node.facts.installation.as_ref()).is_some()
+        self.predecessors.origin_of(&self.cluster_id, status, &node.facts).is_some()
     }
 
     /// Whether another cluster that answers in `view` may take this one's place. It may if it was restored from this
@@ -143,7 +143,9 @@ impl KnownCluster {
     /// to another cluster, or all nodes have no data.
     fn is_gone(&self, nodes: &[NodeView]) -> bool {
         let is_known = |node: &NodeView, status: &Status| {
-            status.cluster_id.as_ref() == Some(&self.cluster_id) || self.was_restored_as(node, status)
+            status.cluster_id.as_ref() == Some(&self.cluster_id)
+                || self.was_restored_as(node, status)
+                || self.predecessors.may_be_new_restore(status, &node.facts)
         };
         if reporting(nodes).any(|(node, report)| is_known(node, &report.status)) {
             return false;
