@@ -513,6 +513,27 @@ fn a_workers_limit_is_shown_in_words_and_holdfasts_own_labels_are_hidden() {
 }
 
 #[test]
+fn lost_workers_are_no_trouble_once_all_are_replaced() {
+    use web::fragments::{Mark, Tone};
+
+    let mark_with = |replaced_workers: u64| {
+        let list = json!({"workers": [{
+            "worker_id": "w", "state": "lost", "slots": 2, "running": 0, "types": [], "resources": {}, "labels": {},
+            "registered_at": "2026-09-21T13:00:01Z",
+        }]});
+        let (view, _) =
+            Scene::new(3).round(|answers| answers.facts(2).trends.replaced_workers = replaced_workers);
+        let model = PageModel { view: Arc::new(view), ..seen() };
+        let page =
+            workers::workers_page(&model, None, &answered(serde_json::from_value(list).unwrap()), None);
+        page.workers.rows[0].state.clone()
+    };
+
+    assert_eq!(mark_with(0), Mark::new(Tone::Bad, "lost"));
+    assert_eq!(mark_with(1), Mark::new(Tone::Idle, "lost, replaced"));
+}
+
+#[test]
 fn a_workers_outcomes_are_shown_and_its_last_error_stays_text() {
     let list = json!({"workers": [{
         "worker_id": "w", "state": "active", "slots": 2, "running": 0, "types": [], "resources": {}, "labels": {},

@@ -24,7 +24,11 @@ fn href(state: Option<WorkerState>) -> String {
     format!("/workers{}", query(&[("state", state.map_or("", WorkerState::as_str))]))
 }
 
-fn mark(state: WorkerState, has_leader: bool) -> Mark {
+fn mark(state: WorkerState, has_leader: bool, are_lost_replaced: bool) -> Mark {
+    if state == WorkerState::Lost && are_lost_replaced {
+        return Mark::new(Tone::Idle, "lost, replaced");
+    }
+
     let tone = match state {
         // Without a leader, the worker's recorded state may be outdated.
         _ if !has_leader => Tone::Idle,
@@ -65,10 +69,15 @@ pub fn workers_page(
         ),
     };
 
+    // The nodes report how many of the lost workers were replaced, but not which.
+    let lost_count = all.iter().filter(|worker| worker.state == WorkerState::Lost).count() as u64;
+    let are_lost_replaced = lost_count <= model.view.replaced_workers();
+    let shown = matching.iter().take(SHOWN_WORKERS);
+
     let workers = Workers {
         states: std::iter::once(None).chain(WorkerState::ALL.map(Some)).map(choice).collect(),
         source: asked.source_notice(model),
-        rows: matching.iter().take(SHOWN_WORKERS).map(|worker| row(model, worker, outcomes)).collect(),
+        rows: shown.map(|worker| row(model, worker, outcomes, are_lost_replaced)).collect(),
         empty,
         empty_hint,
         automatic_hold: automatic_hold(model),
@@ -136,7 +145,12 @@ fn last_error(recent: &RecentOutcomes) -> Option<String> {
     Some(format!("Last error, {age} ago: {}", shorten(error, 300)))
 }
 
-fn row(model: &PageModel, worker: &WorkerRecord, outcomes: Option<&WorkerOutcomes>) -> WorkerRow {
+fn row(
+    model: &PageModel,
+    worker: &WorkerRecord,
+    outcomes: Option<&WorkerOutcomes>,
+    are_lost_replaced: bool,
+) -> WorkerRow {
     let recent = outcomes.and_then(|outcomes| outcomes.workers.get(&worker.worker_id));
     let labels = worker.labels.iter().filter(|(key, _)| !key.starts_with(INTERNAL_LABEL_PREFIX));
     let labels = labels.take(SHOWN_LABELS).map(|(k, v)| shorten(&format!("{k}={v}"), 80));
@@ -146,7 +160,7 @@ fn row(model: &PageModel, worker: &WorkerRecord, outcomes: Option<&WorkerOutcome
     WorkerRow {
         id: shorten(&worker.worker_id, 120),
         href: format!("/tasks{}", query(&[("worker", &worker.worker_id)])),
-        state: mark(worker.state, model.view.leader.is_some()),
+        state: mark(worker.state, model.view.leader.is_some(), are_lost_replaced),
         slots: format!("{} of {}", worker.running, worker.slots),
         percent: percent_of(u64::from(worker.running), u64::from(worker.slots)),
         types: shorten(&worker.types.join(", "), 160),

@@ -408,6 +408,20 @@ fn workers_stay_lost_while_the_one_that_stands_in_can_start_no_task() {
 }
 
 #[test]
+fn replaced_workers_are_not_blamed_if_their_replacements_can_start_no_task() {
+    let verdict = Site::new(3).watch(3, |answers| {
+        let work =
+            serde_json::json!({"bad_workers": [{"worker_id": "new", "not_held_because": "it is the last"}]});
+        answers.0[0].stated.get_or_insert_default().work = serde_json::from_value(work).unwrap();
+        answers.facts(1).trends.replaced_workers = 1;
+        let report = answers.report(1);
+        report.status.workers = [(WorkerState::Lost, 1), (WorkerState::Active, 1)].into();
+        report.unplaceable = vec![api::cluster::Unplaceable { tasks: 9, why: "they wait".into() }];
+    });
+    assert!(!summaries(&verdict).contains(&"workers lost"), "{verdict:#?}");
+}
+
+#[test]
 fn an_operator_is_needed_once_the_daemon_on_the_host_says_so() {
     for (host, is_needed) in [(3, true), (2, false)] {
         let verdict = Site::new(3).watch(4, |answers| {

@@ -154,10 +154,10 @@ impl ClusterView {
 
         let present = self.workers(&[WorkerState::Active, WorkerState::Busy]);
         let lost = self.workers(&[WorkerState::Lost]);
+        // A worker that was replaced is not to blame, even if its replacement has stopped since or fails its tasks.
+        let missed = lost.saturating_sub(self.replaced_workers());
         if present == 0 {
-            // If the replacements have stopped since, their predecessors are not why no worker is left.
-            let replaced = self.trends().map_or(0, |trends| trends.replaced_workers);
-            return match lost.saturating_sub(replaced) {
+            return match missed {
                 0 => None,
                 1 => Some("the only worker was lost".to_owned()),
                 2 => Some("both workers were lost".to_owned()),
@@ -175,7 +175,7 @@ impl ClusterView {
                 "no task finishes, and the workers report that their calls to the nodes fail".to_owned(),
             );
         }
-        if lost > 0 && self.has_only_failing_workers(present) {
+        if missed > 0 && self.has_only_failing_workers(present) {
             return Some("workers were lost, and those that are left can't run the tasks".to_owned());
         }
         None

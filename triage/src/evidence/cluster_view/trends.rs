@@ -20,6 +20,11 @@ impl ClusterView {
         self.trends()?.lost_capacity.as_ref()
     }
 
+    /// How many of the lost workers have a replacement, so that nobody misses them.
+    pub fn replaced_workers(&self) -> u64 {
+        self.trends().map_or(0, |trends| trends.replaced_workers)
+    }
+
     pub(crate) fn starved_runs(&self) -> &[StarvedRun] {
         self.trends().map_or(&[], |trends| &trends.starved_runs)
     }
