@@ -6,9 +6,13 @@ use super::detail::Detail;
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
 use crate::diagnosis::pods::describe;
-use crate::evidence::cluster_view::{ClusterView, NodeView};
+use crate::evidence::cluster_view::{ClusterView, NodeView, SPREAD_SECONDS};
+use crate::evidence::report::seconds_between;
 use api::pod::PodState;
 use std::time::Duration;
+
+/// How long an observer may take to learn from the daemon what has become of a stopped node's pod.
+const SURVEY_SECONDS: f64 = 10.0;
 
 /// A finding for each such node.
 pub fn detect(now: &ClusterView, _: &Window, _: &Limits) -> Vec<Finding> {
@@ -33,5 +37,31 @@ fn of_node(node: &NodeView, now: &ClusterView) -> Option<Finding> {
 pub(super) fn explains(finding: &Finding, now: &ClusterView) -> bool {
     let is_absent = |name: &str| now.absent_pod(name).is_some();
     let reaches_no_node = finding.cause == Cause::Unreachable && finding.nodes.is_empty();
-    finding.follows_from_absence(is_absent) || (reaches_no_node && now.runs_no_pod())
+    finding.follows_from_absence(is_absent)
+        || (reaches_no_node && now.runs_no_pod())
+        || is_transient(finding, now)
+}
+
+/// Whether the finding only shows the moment in which the pods of all its nodes leave or return.
+fn is_transient(finding: &Finding, now: &ClusterView) -> bool {
+    let is_in_transit = |name: &String| {
+        let (Some(node), Some(pod)) = (now.node(name), now.pod(name)) else { return false };
+        if pod.state != PodState::Running || node.report.is_some() {
+            return false;
+        }
+
+        let seconds_since = |at| seconds_between(at, now.at);
+        match finding.cause {
+            // The node has stopped, so the facts about its pod are out of date.
+            Cause::Stopped => node.stopped_at.is_some_and(|at| seconds_since(at) < SURVEY_SECONDS),
+            // Without a majority, no peer shows that the pod is new. Kubernetes does.
+            Cause::Names => {
+                let running_seconds = pod.state_ms as f64 / 1e3;
+                let was_reached = node.last_report_at.is_some_and(|at| seconds_since(at) < running_seconds);
+                !now.has_majority() && !was_reached && running_seconds < SPREAD_SECONDS
+            }
+            _ => false,
+        }
+    };
+    !finding.nodes.is_empty() && finding.nodes.iter().all(is_in_transit)
 }

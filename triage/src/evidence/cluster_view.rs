@@ -43,7 +43,7 @@ pub use daemon_facts::HeardDaemon;
 pub use daemons::DAEMON_SILENCE_MS;
 pub use empty_starts::EmptyStart;
 pub use memory::{KnownCluster, Memory};
-pub(crate) use new_pods::NewPods;
+pub(crate) use new_pods::{NewPods, SPREAD_SECONDS};
 pub use quorum::Quorum;
 pub(crate) use service::SILENT_MS;
 pub use service::{LASTING_OUTAGE, OUTAGE_MS, ServiceHealth, ServiceState};

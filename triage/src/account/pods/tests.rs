@@ -6,6 +6,7 @@ use crate::observer::{Input, Observer, Round};
 use crate::verdict::Verdict;
 use crate::{Cause, Incident, ScrapeFailure};
 use api::check_in::DaemonFacts;
+use api::cluster::Goodbye;
 use api::installation::Installation;
 use api::protection::{Answer, Check, Safeguard};
 use serde_json::{Value, json};
@@ -134,6 +135,42 @@ fn a_scale_to_zero_is_one_outage_although_no_node_answers() {
 
     assert!(round.view.service.is_out() && only_incident(&round).stops_service);
     assert_eq!(command(&round), "kubectl -n ci scale statefulset/node --replicas=4");
+}
+
+#[test]
+fn names_are_not_blamed_while_all_pods_are_new() {
+    let blames_names = |state_ms: u64| {
+        let round = observe(&[1, 2, 3], &[1, 2, 3].map(|n| pod(n, &json!({"state_ms": state_ms}))));
+        round.findings.iter().any(|finding| finding.cause == Cause::Names)
+    };
+
+    assert!(!blames_names(1_000));
+    assert!(blames_names(60_000));
+}
+
+#[test]
+fn a_stop_is_not_blamed_before_kubernetes_can_tell_its_reason() {
+    let mut facts = DaemonFacts::default();
+    facts.pods = Vec::from_iter((1..=3).map(|n| pod(n, &json!({}))));
+    let mut observer = Observer::new(Default::default(), 1.0);
+    observer.observe_reports(&Answers::healthy(3, 1, 7, 0.0).0, reports::after(0.0));
+
+    let blames_stop = Vec::from_iter((1..=20).map(f64::from).map(|second| {
+        let mut answers = Answers::healthy(3, 1, 7, second);
+        for n in [2, 3] {
+            let boot_nonce = answers.report(n).status.boot_nonce.clone();
+            answers.kill(n);
+            let peers = &mut answers.report(1).status.peers;
+            let link = peers.iter_mut().find(|peer| peer.node_id == reports::name(n)).unwrap();
+            link.goodbye = Some(Goodbye { boot_nonce, ago_ms: (second as u64 - 1) * 1_000 });
+        }
+
+        let daemons = vec![HeardDaemon::new("d1".into(), 0, facts.clone())];
+        let input = Input { at: reports::after(second), reports: answers.0, daemons, ..Input::default() };
+        observer.observe(&input).findings.iter().any(|finding| finding.cause == Cause::Stopped)
+    }));
+
+    assert!(!blames_stop[..8].contains(&true) && blames_stop[19], "{blames_stop:?}");
 }
 
 #[test]

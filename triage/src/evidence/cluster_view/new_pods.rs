@@ -20,7 +20,7 @@ use program::condition::Reason;
 use std::collections::BTreeMap;
 
 /// How long a node is awaited. A cache keeps an answer for 30 s, and connecting takes some seconds more.
-const SPREAD_SECONDS: f64 = 45.0;
+pub(crate) const SPREAD_SECONDS: f64 = 45.0;
 /// How long the pods of a first installation may take to get their volumes and images, before their names can spread.
 const INSTALL_SECONDS: f64 = 90.0;
 
