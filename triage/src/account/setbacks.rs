@@ -5,6 +5,7 @@ use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::ClusterView;
 use api::outcome::{Outcome, Scope, Setback};
 use program::headline::fill;
+use program::shell_word;
 
 /// Words the worst setback with this cause. Returns `None` if there is none.
 pub(super) fn wording(cause: Cause, view: &ClusterView) -> Option<Wording> {
@@ -15,12 +16,35 @@ pub(super) fn wording(cause: Cause, view: &ClusterView) -> Option<Wording> {
     };
     let command = Command::for_cluster(view, |cluster| format!("holdfast {subcommand} {cluster}"));
 
+    let mut next_step = NextStep::using(purpose, command, "").after(advice(cause, setback));
+    if let Some(worker) = first_in_service(setback, view) {
+        let worker = shell_word(worker);
+        let hold = Command::for_cluster(view, |cluster| format!("holdfast workers hold {worker} {cluster}"));
+        next_step =
+            next_step.then(&format!("If a worker is at fault, take it out of service, as in {hold}."));
+    }
+
     Some(Wording {
         title: Some(fill(title(setback), "NAMES", &setback.names, "")),
         impact: Some(impact(setback)),
         no_repair: Some("Holdfast does not repair tests, or the workers' hosts".into()),
-        next_step: Some(NextStep::using(purpose, command, "").after(advice(cause, setback))),
+        next_step: Some(next_step),
     })
+}
+
+/// The first worker of the setback that neither the cluster nor an operator holds.
+fn first_in_service<'a>(setback: &'a Setback, view: &ClusterView) -> Option<&'a String> {
+    if setback.scope != Scope::Workers {
+        return None;
+    }
+
+    let is_held = |id: &String| {
+        view.work_health().is_some_and(|work| {
+            work.held_by_operator.contains(id)
+                || work.bad_workers.iter().any(|bad| bad.worker_id == *id && bad.not_held_because.is_none())
+        })
+    };
+    setback.names.iter().find(|id| !is_held(id))
 }
 
 fn title(setback: &Setback) -> &'static str {

@@ -72,6 +72,7 @@ fn ground_without_peers(bad: &[&Occasion], runs: &[Run]) -> Option<Ground> {
                 && !repeats_untried_seed(bad, runs)
         }
         Ground::WorkersChanged => grounds::spans_several_commits(bad),
+        Ground::SingledOut => false,
     };
     if is_sound { Some(ground) } else { None }
 }

@@ -1,4 +1,5 @@
-//! Tells a fault of the workers from a commit that breaks on them. The failures look alike, so only the past can.
+//! Tells a fault of the workers from a commit that breaks on them. The failures look alike, so only the past can,
+//! or a peer of the same kind.
 
 use super::rule::MIN_RUNS;
 use super::runs::{Part, Run, Runs};
@@ -19,6 +20,8 @@ pub(super) enum Ground {
     WorkersChanged,
     /// The same work went well there before, on the same files.
     SameFiles,
+    /// One worker has been broken from its start, and has no label that sets it apart from a peer that does well.
+    SingledOut,
 }
 
 impl Ground {
@@ -26,6 +29,7 @@ impl Ground {
         match self {
             Ground::SameFiles => "The same files passed there before",
             Ground::WorkersChanged => "This began after a start or restart of each affected worker",
+            Ground::SingledOut => "It has failed them since it started, and no other worker has",
         }
     }
 }
@@ -61,6 +65,31 @@ pub(super) fn find(bad: &[&Occasion], runs: &[Run]) -> Option<Ground> {
         return Some(Ground::WorkersChanged);
     }
     None
+}
+
+/// Whether the `first` bad occasion was the first time that its worker's process ran the project's tests.
+///
+/// A new process says nothing if its pool has run them before, because a commit may have broken the pool since. In that
+/// case, one of the `peers` must be in the pool and do well.
+pub(super) fn is_bad_from_start(first: &Occasion, peers: &[&Occasion], runs: &[Run]) -> bool {
+    let worker = &first.part.worker;
+    let past = runs[..first.index].iter().filter(|run| run.has_project_of(&first.run.origin));
+    let served = Vec::from_iter(past.flat_map(|run| run.parts.values()).filter(|part| part.has_results));
+
+    let has_served = served.iter().any(|part| process_of(&part.worker) == process_of(worker));
+    let has_pool_served = served.iter().any(|part| are_equal(&part.worker, worker));
+    !has_served && (!has_pool_served || has_equal_that_does_well(first, peers))
+}
+
+/// Whether one of the `peers` does well, and has the version and every label of the `bad` occasion's worker. A worker
+/// with a label of its own, such as `os=mac`, may be the only one on which a commit breaks.
+pub(super) fn is_singled_out(bad: &Occasion, peers: &[&Occasion]) -> bool {
+    let worker = &bad.part.worker;
+    let can_stand_in = |other: &WorkerSpec| {
+        version_of(other) == version_of(worker)
+            && pool_labels(worker).all(|(key, value)| other.labels.get(key) == Some(value))
+    };
+    peers.iter().any(|peer| !peer.is_bad && can_stand_in(&peer.part.worker))
 }
 
 /// One flaky failure in a retry proves nothing. It takes several such runs, or a test that fails in another run too.

@@ -3,6 +3,8 @@
 
 /// A symptom must show in this many runs. The failures within one run often have one cause, such as a flaky fixture.
 pub(super) const MIN_RUNS: usize = 3;
+/// One run is enough if a worker has been broken from its start, and has failed this many tests with one error.
+pub(super) const MANY_TESTS: usize = 10;
 /// This many good runs in a row end a setback.
 const RUNS_TO_RECOVER: usize = 3;
 /// A place must fail this many times as often as the reference.

@@ -6,7 +6,7 @@
 //! An *occasion* is a part of a run in which the symptom could have shown.
 
 use super::hash_of;
-use super::rule::{MIN_RUNS, OVERDUE_FACTOR, Pace, Tally};
+use super::rule::{MANY_TESTS, MIN_RUNS, OVERDUE_FACTOR, Pace, Tally};
 use super::runs::{End, Failure, Part, Run, Runs, TestId};
 use api::outcome::{Outcome, Scope, Setback};
 use std::cmp::Reverse;
@@ -166,7 +166,7 @@ struct TestError<'a> {
     fresh_failures: usize,
 }
 
-/// Returns the errors that have shown in enough runs, with the commonest first.
+/// Returns the errors that have shown in enough runs or tests, with the commonest first.
 fn repeated_errors(runs: &[Run], outcome: Outcome, now_ms: u64) -> Vec<TestError<'_>> {
     let mut errors = BTreeMap::new();
     for (index, run) in runs.iter().enumerate().rev() {
@@ -189,7 +189,10 @@ fn repeated_errors(runs: &[Run], outcome: Outcome, now_ms: u64) -> Vec<TestError
     }
 
     let mut errors = Vec::from_iter(errors.into_values());
-    errors.retain(|error| error.fresh_failures > 0 && error.run_indexes.len() >= MIN_RUNS);
+    errors.retain(|error| {
+        let has_failed_many = outcome == Outcome::Failed && error.tests.len() >= MANY_TESTS;
+        error.fresh_failures > 0 && (error.run_indexes.len() >= MIN_RUNS || has_failed_many)
+    });
     errors.sort_by_key(|error| Reverse(error.fresh_failures));
     errors.truncate(MAX_ERRORS);
     errors

@@ -2,7 +2,7 @@
 
 use super::Suspect;
 use super::grounds::{self, Ground, pool_labels, process_of, version_of};
-use super::rule::{MIN_RUNS, Tally, episode};
+use super::rule::{MANY_TESTS, MIN_RUNS, Tally, episode};
 use super::symptoms::{self, Occasion, Symptom, quote_error, runs_of, tally};
 use crate::command::WorkerSpec;
 use api::outcome::{Outcome, Scope, Setback};
@@ -124,6 +124,11 @@ fn candidates<'a>(symptom: &'a Symptom<'a>, episodes: &Episodes<'a>) -> Vec<Grou
     let repeating = episodes.iter().filter(|(_, episode)| repeats(episode));
     groups.push(Group::Named(repeating.map(|(id, _)| *id).collect()));
 
+    // If only one worker has failed, a single run may be enough.
+    if episodes.len() == 1 {
+        groups.push(Group::Named(episodes.keys().copied().collect()));
+    }
+
     // The workers that have started since the symptom began may share an image, even without a label for it.
     if let Some(onset) = episodes.values().map(|episode| episode[0].index).min() {
         let earlier_parts = symptom.runs[..onset].iter().flat_map(|run| run.parts.values());
@@ -151,6 +156,10 @@ fn compare<'a>(symptom: &'a Symptom<'a>, group: Group<'a>) -> Option<Comparison<
 
 impl Comparison<'_> {
     fn meets_rule(&self, symptom: &Symptom) -> bool {
+        if self.is_broken_from_start(symptom) {
+            return true;
+        }
+
         let disputed = Vec::from_iter(self.own.iter().copied().filter(|occasion| occasion.is_disputed));
         let good_on_peers = BTreeSet::from_iter(self.peers.iter().filter(|it| !it.is_bad).map(|it| it.index));
         let bad_here = BTreeSet::from_iter(self.own.iter().filter(|it| it.is_bad).map(|it| it.index));
@@ -171,6 +180,20 @@ impl Comparison<'_> {
         }
     }
 
+    /// Whether the group is the one worker that has ever had this error, has had it since its start, and stands out
+    /// within a single run. A worker with a good past needs several runs, because a flaky fixture looks the same.
+    fn is_broken_from_start(&self, symptom: &Symptom) -> bool {
+        let Some(first) = self.own.first() else { return false };
+        let mut of_group_or_bad =
+            self.own.iter().copied().chain(symptom.occasions.iter().filter(|it| it.is_bad));
+
+        symptom.outcome == Outcome::Failed
+            && of_group_or_bad.all(|occasion| occasion.worker_id() == first.worker_id())
+            && tally(&self.own).fails_half()
+            && grounds::is_bad_from_start(first, &self.peers, symptom.runs)
+            && self.own.iter().copied().any(stands_out_in_its_run)
+    }
+
     fn rules_out_flakiness(&self, symptom: &Symptom) -> bool {
         // Reruns avoid the first worker. A test that always needs a second try would make that worker look bad.
         let fails_reruns =
@@ -183,6 +206,35 @@ impl Comparison<'_> {
             && tally(&self.own).is_unusual_for(tally(&Vec::from_iter(outside)))
             && test_results(&self.own).chance_beside(test_results(&self.peers)) < TESTS_DIFFER_BELOW
     }
+}
+
+/// Whether the worker failed many tests and most of its share, unlike the run's other workers, and a rerun passed on one
+/// of those. One such rerun is enough, because a run with many failures reruns only the first of each error.
+fn stands_out_in_its_run(occasion: &Occasion) -> bool {
+    let Occasion { run, part, .. } = *occasion;
+    let failed = occasion.failures.iter().filter(|failure| !failure.is_rerun).count();
+    if !occasion.is_disputed || failed < MANY_TESTS {
+        return false;
+    }
+
+    let is_own = |worker: &WorkerSpec| worker.worker_id == part.worker.worker_id;
+    let peers = run.parts.values().filter(|other| !is_own(&other.worker));
+    let peers_failures = Vec::from_iter(peers.flat_map(|other| &other.failures));
+    let has_cleared_a_peers_failure = peers_failures
+        .iter()
+        .any(|failure| run.passes.get(&failure.test).is_some_and(|pass| is_own(&pass.worker)));
+
+    // Only first tries are compared, or tests that always need a second try would speak against their first worker.
+    let first_passes = run.passes.values().filter(|pass| !pass.is_rerun);
+    let passed_here = first_passes.clone().filter(|pass| is_own(&pass.worker)).count();
+    let passed_elsewhere = first_passes.count() - passed_here;
+    let failed_elsewhere = peers_failures.iter().filter(|failure| !failure.is_rerun).count();
+
+    let own = Tally { failed, total: failed + passed_here };
+    let others = Tally { failed: failed_elsewhere, total: failed_elsewhere + passed_elsewhere };
+    !has_cleared_a_peers_failure
+        && own.is_far_worse_than(others)
+        && own.chance_beside(others) < TESTS_DIFFER_BELOW
 }
 
 fn test_results(occasions: &[&Occasion]) -> Tally {
@@ -207,7 +259,12 @@ fn conclude(
     let outcome = symptom.outcome;
     let has_same_members = |earlier: &&Finding| members.keys().all(|id| earlier.members.contains(*id));
     let earlier_ground = earlier.filter(has_same_members).and_then(|earlier| earlier.ground);
-    let ground = earlier_ground.max(grounds::find(&bad, symptom.runs));
+    let ground =
+        if comparison.is_broken_from_start(symptom) && grounds::is_singled_out(bad[0], &comparison.peers) {
+            Some(Ground::SingledOut)
+        } else {
+            earlier_ground.max(grounds::find(&bad, symptom.runs))
+        };
     let may_be_coincidence = earlier.is_some_and(|earlier| earlier.may_be_coincidence)
         || grounds::may_be_coincidence(&bad, &comparison.peers, symptom.runs);
 

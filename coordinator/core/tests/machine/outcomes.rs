@@ -64,6 +64,57 @@ fn a_bad_image_on_most_workers_is_named_until_it_is_replaced() {
     }
 }
 
+/// Every test fails on the worker `b`.
+fn b_is_broken(it: &Try) -> Option<String> {
+    fails_if(it.worker == "b", MISSING)
+}
+
+fn with_a_larger_suite(workers: &[&str]) -> Team {
+    let mut team = Team::of(workers);
+    team.tests = 120;
+    team
+}
+
+#[test]
+fn a_worker_that_is_broken_from_its_start_is_held_after_one_run() {
+    for workers in [THREE, &["a", "b"], &["a labels=zone:a", "b"]] {
+        let mut team = with_a_larger_suite(workers);
+
+        team.run(1, b_is_broken);
+
+        let setback = only(&team);
+        assert_eq!(setback.names, ["b"]);
+        assert!(setback.is_fault && setback.evidence.contains(MISSING), "{setback:?}");
+
+        let mut farm = Farm::of(&THREE[..workers.len()]);
+        farm.outcomes = team.outcomes;
+        farm.run(1, 0, |_, _| End::Pass(0));
+        assert_eq!(farm.verdicts(), ["b bad, held"]);
+    }
+}
+
+#[test]
+fn a_new_worker_with_a_label_of_its_own_is_named_after_one_run_but_not_blamed() {
+    let mut team = with_a_larger_suite(&["a", "b labels=os:mac"]);
+
+    team.run(1, b_is_broken);
+
+    assert_eq!(only(&team).names, ["b"]);
+    assert_eq!(team.ever_at_fault, BTreeSet::new());
+}
+
+#[test]
+fn one_run_is_not_enough_against_a_worker_that_did_well_or_if_all_first_tries_fail() {
+    let mut did_well = with_a_larger_suite(THREE);
+    did_well.run(1, green);
+    did_well.run(1, b_is_broken);
+    assert_eq!(did_well.setbacks(), []);
+
+    let mut cold = with_a_larger_suite(THREE);
+    cold.run(1, |it| fails_if(!it.is_rerun, "cold cache"));
+    assert_eq!(cold.setbacks(), []);
+}
+
 #[test]
 fn a_fault_outlasts_the_memory_of_how_it_began() {
     let mut team = with_a_bad_image(0);

@@ -12,6 +12,8 @@
 //!   from more than one batch.
 //! - A worker is *bad* if the cluster says so. All of its failures are rerun, and are *excused*: a test that passes its
 //!   rerun counts as passed instead of flaky.
+//! - A worker is an *outlier* if it failed many tests and most of its share, unlike the run's other workers. Its failures
+//!   are excused too, but get no additional reruns: only the cluster can tell it from a pool on which the commit breaks.
 //!
 //! While at most [`MAX_RERUNS`] tests have failed, all of them are rerun. Of more failures, only the first of each cause
 //! is rerun. If those reruns make a worker suspect, all of that worker's failures are rerun too.
@@ -37,6 +39,9 @@ const SHOWN_OF_ONE_CAUSE: usize = 3;
 const MAX_RERUNS: usize = 20;
 /// A worker is suspect if this many tests fail on it and then pass on other workers.
 const SUSPECT_FAILURES: usize = 3;
+/// An outlier has failed at least this many tests, at this many times the rate of the other workers.
+const OUTLIER_FAILURES: usize = 10;
+const OUTLIER_FACTOR: usize = 4;
 /// The worker name shown for a test that no worker could run.
 const NOBODY: &str = "no worker";
 /// The most failures that are printed with their output.
@@ -55,7 +60,7 @@ struct ReportedTest {
     rerun_passed_on: Option<String>,
     /// The worker on which the rerun failed.
     rerun_failed_on: Option<String>,
-    /// Whether the failure is put down to a bad worker if the rerun passes.
+    /// Whether the failure is put down to its worker if the rerun passes.
     is_excused: bool,
 }
 
@@ -78,6 +83,10 @@ impl ReportedTest {
 
     fn is_flaky(&self) -> bool {
         self.rerun_passed_on.is_some() && !self.is_excused
+    }
+
+    fn has_passed_elsewhere(&self) -> bool {
+        self.rerun_passed_on.is_some() && self.rerun_passed_on != self.worker
     }
 
     /// Whether the test is a failure that a worker reported, as opposed to a test that could not be run at all.
@@ -127,6 +136,8 @@ pub struct Report {
     suites: BTreeMap<String, Properties>,
     /// The bad workers on which something has failed in this run, each with the cluster's evidence.
     pub bad_workers: BTreeMap<String, String>,
+    /// The workers that have been outliers at the start of any round.
+    pub outliers: BTreeSet<String>,
     /// The run's undecided differences from this machine, if it has any.
     pub undecided: Option<Undecided>,
     /// Whether a flaky test fails the run (`--fail-on-flaky`).
@@ -202,6 +213,13 @@ struct ClearedElsewhere {
     batches: BTreeSet<usize>,
 }
 
+/// How many tests had their first try on some workers, and how many of them failed it.
+#[derive(Default)]
+struct FirstTries {
+    failed: usize,
+    total: usize,
+}
+
 /// Recording verdicts.
 impl Report {
     /// Creates the report of a suite that was just listed. Only the files that are skipped entirely have a verdict.
@@ -230,6 +248,7 @@ impl Report {
             details: HashMap::new(),
             suites: BTreeMap::new(),
             bad_workers: BTreeMap::new(),
+            outliers: BTreeSet::new(),
             undecided: None,
             fails_on_flaky: false,
             progress_palette: Palette::Plain,
@@ -433,11 +452,56 @@ impl Report {
         if tests.is_empty() { self.choose_one_of_each_cause() } else { tests }
     }
 
-    /// Excuses the failures of these tests if `worker` is bad, and returns whether it did.
+    /// Adds the outliers to [`Self::outliers`].
+    ///
+    /// Only first tries count, because a rerun must tell the cluster in advance whether its pass excuses the failure.
+    pub fn find_outliers(&mut self) {
+        let mut by_worker: BTreeMap<&str, FirstTries> = BTreeMap::new();
+        for reported in self.reported.values() {
+            if let Some(worker) = reported.worker.as_deref()
+                && reported.result.outcome != TestOutcome::Skipped
+            {
+                let tries = by_worker.entry(worker).or_default();
+                tries.failed += usize::from(reported.result.outcome.is_bad());
+                tries.total += 1;
+            }
+        }
+
+        let all_failed: usize = by_worker.values().map(|tries| tries.failed).sum();
+        let all_total: usize = by_worker.values().map(|tries| tries.total).sum();
+        for (worker, own) in by_worker {
+            let others = FirstTries { failed: all_failed - own.failed, total: all_total - own.total };
+            let fails_most = own.failed >= OUTLIER_FAILURES && 2 * own.failed >= own.total;
+            // This compares the two rates, without the divisions. It is false if no other worker has run a test.
+            let is_far_worse = own.failed * others.total > OUTLIER_FACTOR * others.failed * own.total;
+            if fails_most && is_far_worse {
+                self.outliers.insert(worker.to_owned());
+            }
+        }
+    }
+
+    /// Whether an outlier's failure has passed elsewhere, while its other failures get a rerun only if it is bad.
+    pub fn has_outlier_in_doubt(&self) -> bool {
+        let is_left_out = |reported: &ReportedTest| {
+            reported.is_failure() && !self.chosen_for_rerun.contains(&reported.result.test)
+        };
+        self.outliers.iter().any(|worker| {
+            !self.bad_workers.contains_key(worker)
+                && self.first_tried_on(worker).any(ReportedTest::has_passed_elsewhere)
+                && self.first_tried_on(worker).any(is_left_out)
+        })
+    }
+
+    fn first_tried_on<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = &'a ReportedTest> {
+        self.reported.values().filter(move |reported| reported.worker.as_deref() == Some(worker))
+    }
+
+    /// Excuses the failures of these tests if `worker` is bad or an outlier, and returns whether it did.
     ///
     /// With `--fail-on-flaky`, the user wants every test that needed a second try to fail the run.
     pub fn excuse_if_on_bad_worker(&mut self, tests: &[ListedTest], worker: &str) -> bool {
-        if self.fails_on_flaky || !self.bad_workers.contains_key(worker) {
+        let is_suspected = self.bad_workers.contains_key(worker) || self.outliers.contains(worker);
+        if self.fails_on_flaky || !is_suspected {
             return false;
         }
 
@@ -506,8 +570,7 @@ impl Report {
         let mut not_to_blame: HashSet<&str> = HashSet::new();
         for reported in self.reported.values() {
             let Some(worker) = reported.worker.as_deref() else { continue };
-            let passed_elsewhere = reported.rerun_passed_on.as_deref().is_some_and(|other| other != worker);
-            if passed_elsewhere {
+            if reported.has_passed_elsewhere() {
                 let cleared = suspects.entry(worker).or_default();
                 cleared.tests += 1;
                 cleared.batches.insert(reported.batch_number);
@@ -710,9 +773,24 @@ impl Report {
         })
     }
 
-    /// Returns a line for each bad worker on which something has failed.
+    /// Returns a line for each bad worker on which something has failed, and for each outlier or faulty worker whose
+    /// failures have passed elsewhere.
     pub fn suspicions(&self) -> impl Iterator<Item = String> {
-        self.bad_workers.iter().map(|(worker, evidence)| format!("worker {worker} is suspected: {evidence}"))
+        let mut evidence = self.bad_workers.clone();
+        for worker in self.faulty_workers().union(&self.outliers) {
+            let failed =
+                self.first_tried_on(worker).filter(|reported| reported.result.outcome.is_bad()).count();
+            let cleared =
+                self.first_tried_on(worker).filter(|reported| reported.has_passed_elsewhere()).count();
+            if cleared > 0 && !evidence.contains_key(worker) {
+                let tests = print::counted(failed, "test");
+                let why = format!(
+                    "it failed {tests}, of which {cleared} then passed on other workers. Check its host"
+                );
+                evidence.insert(worker.clone(), why);
+            }
+        }
+        evidence.into_iter().map(|(worker, evidence)| format!("worker {worker} is suspected: {evidence}"))
     }
 
     /// Returns the command that runs the failed tests again.
@@ -745,12 +823,6 @@ impl Report {
         out(&format!("{} in {}", self.tally().painted(self.result_palette), print::duration(took)));
         for line in self.suspicions() {
             out(&print::visible(&line));
-        }
-        for worker in self.faulty_workers().iter().filter(|worker| !self.bad_workers.contains_key(*worker)) {
-            out(&format!(
-                "{} fails tests that pass on other workers: check its host",
-                print::visible(worker)
-            ));
         }
     }
 
@@ -1040,6 +1112,57 @@ mod tests {
         }
         assert_eq!(report.tally().describe(), "27 passed, 3 failed, 1 flaky");
         assert_eq!(report.flaky().collect::<Vec<_>>(), ["30"]);
+    }
+
+    /// A run of 70 tests, of which `ben` gets and fails the first ones, in one batch. Returns those too.
+    fn with_failures_on_ben(failures: usize, outcome_on_anna: TestOutcome) -> (Report, Vec<ListedTest>) {
+        let mut report = report(70);
+        for n in 0..70 {
+            let (worker, outcome) =
+                if n < failures { ("ben", TestOutcome::Failed) } else { ("anna", outcome_on_anna) };
+            report.record_verdict(result(&n.to_string(), outcome, "x"), worker, false);
+        }
+        report.find_outliers();
+        (report, (0..failures).map(|n| ListedTest { test: n.to_string(), place: String::new() }).collect())
+    }
+
+    #[test]
+    fn an_outlier_makes_no_test_flaky_and_is_named_once_a_rerun_passes() {
+        let (mut report, on_ben) = with_failures_on_ben(20, TestOutcome::Passed);
+        assert!(report.excuse_if_on_bad_worker(&on_ben, "ben"));
+        assert_eq!(report.suspicions().count(), 0, "the tests may fail everywhere");
+
+        for test in report.take_reruns() {
+            report.record_verdict(result(&test, TestOutcome::Passed, ""), "anna", true);
+        }
+
+        assert_eq!(report.tally().describe(), "70 passed");
+        assert_eq!(report.flaky().count(), 0);
+        assert!(
+            report.suspicions().next().unwrap().starts_with("worker ben is suspected: it failed 20 tests")
+        );
+    }
+
+    #[test]
+    fn an_outlier_gets_more_reruns_only_if_the_cluster_blames_it() {
+        let (mut report, _) = with_failures_on_ben(30, TestOutcome::Passed);
+        assert_eq!(report.take_reruns(), ["0"]);
+        report.record_verdict(result("0", TestOutcome::Passed, ""), "anna", true);
+        assert!(report.has_outlier_in_doubt() && report.take_reruns().is_empty() && !report.is_green());
+
+        report.bad_workers.insert("ben".into(), "it fails".into());
+
+        assert!(!report.has_outlier_in_doubt());
+        assert_eq!(report.take_reruns().len(), 29);
+    }
+
+    #[test]
+    fn a_few_failures_or_failures_on_every_worker_make_no_outlier() {
+        for (failures, on_anna) in
+            [(9, TestOutcome::Passed), (20, TestOutcome::Failed), (70, TestOutcome::Passed)]
+        {
+            assert!(with_failures_on_ben(failures, on_anna).0.outliers.is_empty(), "{failures} failures");
+        }
     }
 
     /// At this size, a pass over all tests for each verdict or cause would take minutes.

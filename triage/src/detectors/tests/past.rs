@@ -145,6 +145,21 @@ fn a_worker_at_fault_is_named_without_the_leaders_list() {
 }
 
 #[test]
+fn the_advice_offers_a_hold_unless_the_worker_is_held() {
+    let setback = json!({"scope": "workers", "outcome": "failed", "names": ["w2"]});
+    for (work, offers_hold) in [
+        (json!({}), true),
+        (json!({"bad_workers": [{"worker_id": "w2", "not_held_because": "it is the last worker"}]}), true),
+        (json!({"bad_workers": [{"worker_id": "w2"}]}), false),
+    ] {
+        let incident = only(incidents(json!({"trends": {"setbacks": [setback]}}), work));
+
+        let account = format!("{:?}", incident.account);
+        assert_eq!(account.contains("holdfast workers hold w2 "), offers_hold, "{account}");
+    }
+}
+
+#[test]
 fn a_suspected_worker_that_differs_is_one_incident_with_the_error() {
     let setback =
         json!({"scope": "workers", "outcome": "failed", "names": ["w2"], "evidence": "has no port"});
