@@ -13,6 +13,8 @@ from .waiting import Failure, run, wait_until
 
 # The machine that events drain or power off.
 VICTIM = MACHINES[-1]
+# DuckDB's headers, which identify the file.
+HEADER_BYTES = 3 * 4096
 
 
 def await_replacement(pod: Pod, seconds: float = 120) -> None:
@@ -57,10 +59,12 @@ def spread_nodes(trial: Trial) -> None:
 
 
 def flip_bits(file: Path) -> None:
-    """Damages every block that has been written, apart from the file's header."""
+    """Damages every block that has been written, because any part of a database may hold only free ones."""
     written = len(file.read_bytes().rstrip(b"\0"))
+    # Before its first checkpoint, a database has nothing but its headers.
+    first = min(HEADER_BYTES, written // 4)
     with file.open("r+b", buffering=0) as content:
-        for offset in range(written // 4, written, 1009):
+        for offset in range(first, written, 1009):
             content.seek(offset)
             (byte,) = content.read(1)
             content.seek(offset)
