@@ -20,7 +20,7 @@ pub(super) enum Ground {
     WorkersChanged,
     /// The same work went well there before, on the same files.
     SameFiles,
-    /// One worker has been broken from its start, and has no label that sets it apart from a peer that does well.
+    /// One worker has been broken from its start, while another of its pool does well.
     SingledOut,
 }
 
@@ -81,15 +81,22 @@ pub(super) fn is_bad_from_start(first: &Occasion, peers: &[&Occasion], runs: &[R
     !has_served && (!has_pool_served || has_equal_that_does_well(first, peers))
 }
 
-/// Whether one of the `peers` does well, and has the version and every label of the `bad` occasion's worker. A worker
-/// with a label of its own, such as `os=mac`, may be the only one on which a commit breaks.
-pub(super) fn is_singled_out(bad: &Occasion, peers: &[&Occasion]) -> bool {
-    let worker = &bad.part.worker;
-    let can_stand_in = |other: &WorkerSpec| {
-        version_of(other) == version_of(worker)
-            && pool_labels(worker).all(|(key, value)| other.labels.get(key) == Some(value))
-    };
-    peers.iter().any(|peer| !peer.is_bad && can_stand_in(&peer.part.worker))
+/// Whether one of the `peers` is in the pool of the worker with the `bad` occasions, and does well. Any difference in
+/// labels may be what a commit breaks on, such as the lack of a GPU.
+///
+/// Among workers that are all new, a flaky session fixture always hits a new one. So a single run counts only beside a
+/// peer that has run the project's tests before.
+pub(super) fn is_singled_out(bad: &[&Occasion], peers: &[&Occasion], runs: &[Run]) -> bool {
+    let Some(first) = bad.first() else { return false };
+    let past = runs[..first.index].iter().filter(|run| run.has_project_of(&first.run.origin));
+    let served = past.flat_map(|run| run.parts.values()).filter(|part| part.has_results);
+    let established = BTreeSet::from_iter(served.map(|part| process_of(&part.worker)));
+    let has_failed_again = runs_of(bad).len() > 1;
+
+    peers.iter().any(|peer| {
+        let can_vouch = has_failed_again || established.contains(&process_of(&peer.part.worker));
+        can_vouch && !peer.is_bad && are_equal(&peer.part.worker, &first.part.worker)
+    })
 }
 
 /// One flaky failure in a retry proves nothing. It takes several such runs, or a test that fails in another run too.

@@ -28,6 +28,8 @@ pub(super) struct Finding {
     /// These two are kept for as long as the finding lasts, because the runs that show them are forgotten in time.
     ground: Option<Ground>,
     may_be_coincidence: bool,
+    /// Whether it rests on too few runs to be kept. It then ends as soon as another worker has the error too.
+    is_provisional: bool,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +67,7 @@ pub(super) fn find(
     present: &BTreeSet<String>,
     earlier: Option<&Finding>,
 ) -> Option<Finding> {
+    let earlier = earlier.filter(|finding| !finding.is_provisional);
     let episodes = episodes(symptom, present);
     let comparisons = candidates(symptom, &episodes).into_iter().filter_map(|group| compare(symptom, group));
     let best = comparisons.filter(|comparison| comparison.meets_rule(symptom)).min_by_key(|comparison| {
@@ -259,12 +262,12 @@ fn conclude(
     let outcome = symptom.outcome;
     let has_same_members = |earlier: &&Finding| members.keys().all(|id| earlier.members.contains(*id));
     let earlier_ground = earlier.filter(has_same_members).and_then(|earlier| earlier.ground);
-    let ground =
-        if comparison.is_broken_from_start(symptom) && grounds::is_singled_out(bad[0], &comparison.peers) {
-            Some(Ground::SingledOut)
-        } else {
-            earlier_ground.max(grounds::find(&bad, symptom.runs))
-        };
+    let is_broken_from_start = comparison.is_broken_from_start(symptom);
+    let ground = if is_broken_from_start && grounds::is_singled_out(&bad, &comparison.peers, symptom.runs) {
+        Some(Ground::SingledOut)
+    } else {
+        earlier_ground.max(grounds::find(&bad, symptom.runs))
+    };
     let may_be_coincidence = earlier.is_some_and(|earlier| earlier.may_be_coincidence)
         || grounds::may_be_coincidence(&bad, &comparison.peers, symptom.runs);
 
@@ -323,6 +326,7 @@ fn conclude(
         members: members.keys().map(|id| (*id).to_owned()).collect(),
         ground,
         may_be_coincidence,
+        is_provisional: is_broken_from_start && runs_of(&bad).len() < MIN_RUNS,
     })
 }
 

@@ -75,12 +75,18 @@ fn with_a_larger_suite(workers: &[&str]) -> Team {
     team
 }
 
+fn after_b_has_restarted_broken(workers: &[&str]) -> Team {
+    let mut team = with_a_larger_suite(workers);
+    team.run(1, green);
+    team.start("b");
+    team.run(1, b_is_broken);
+    team
+}
+
 #[test]
 fn a_worker_that_is_broken_from_its_start_is_held_after_one_run() {
-    for workers in [THREE, &["a", "b"], &["a labels=zone:a", "b"]] {
-        let mut team = with_a_larger_suite(workers);
-
-        team.run(1, b_is_broken);
+    for workers in [THREE, &["a", "b"]] {
+        let team = after_b_has_restarted_broken(workers);
 
         let setback = only(&team);
         assert_eq!(setback.names, ["b"]);
@@ -94,13 +100,36 @@ fn a_worker_that_is_broken_from_its_start_is_held_after_one_run() {
 }
 
 #[test]
-fn a_new_worker_with_a_label_of_its_own_is_named_after_one_run_but_not_blamed() {
-    let mut team = with_a_larger_suite(&["a", "b labels=os:mac"]);
+fn a_new_worker_of_another_pool_is_named_but_not_blamed() {
+    for workers in [["a", "b labels=os:mac"], ["a labels=gpu:yes", "b"]] {
+        let mut team = with_a_larger_suite(&workers);
+
+        team.run(2, b_is_broken);
+
+        assert_eq!(only(&team).names, ["b"]);
+        assert_eq!(team.ever_at_fault, BTreeSet::new());
+    }
+}
+
+#[test]
+fn among_workers_that_are_all_new_one_run_may_be_a_flaky_fixture() {
+    let mut team = with_a_larger_suite(THREE);
 
     team.run(1, b_is_broken);
-
     assert_eq!(only(&team).names, ["b"]);
-    assert_eq!(team.ever_at_fault, BTreeSet::new());
+    assert!(team.outcomes.suspect("b").is_none());
+
+    team.run(1, b_is_broken);
+    assert!(only(&team).is_fault);
+}
+
+#[test]
+fn the_blame_from_one_run_ends_once_other_workers_have_the_error_too() {
+    let mut team = after_b_has_restarted_broken(THREE);
+
+    team.run(1, |_| Some(MISSING.to_owned()));
+
+    assert!(team.outcomes.suspect("b").is_none());
 }
 
 #[test]
