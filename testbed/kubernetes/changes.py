@@ -36,6 +36,23 @@ def rollout(trial: Trial) -> None:
         trial.expect(record["id"] in earlier, f"the rollout is on record as {describe(record)}")
 
 
+def rollout_while_down(trial: Trial) -> None:
+    """A rollout begins while the first node can't start. It stops no other node until that one is back."""
+    run("kubectl", "cordon", *lab.MACHINES)
+    trial.undo.callback(run, "kubectl", "uncordon", *lab.MACHINES)
+    HOLDFAST.kubectl("delete", "pod", "coordinator-0")
+    trial.await_incident("cannot_start", "coordinator-0")
+    before = node_uids()
+
+    HOLDFAST.kubectl("rollout", "restart", "statefulset/coordinator")
+    time.sleep(HOLD_SECONDS)
+    replaced = {name for name, uid in node_uids().items() if uid != before[name]}
+    trial.expect(replaced == {"coordinator-0"}, f"the rollout has replaced {sorted(replaced)}")
+
+    run("kubectl", "uncordon", *lab.MACHINES)
+    wait_until(lambda: not node_uids().items() & before.items(), "the rollout to replace every pod", 180)
+
+
 def fewer_workers(trial: Trial) -> None:
     """One of two workers is taken away in mid-run. It finishes its task first."""
 
@@ -43,7 +60,7 @@ def fewer_workers(trial: Trial) -> None:
         return all(trial.client.state_of(task) in ("running", "assigned") for task in tasks)
 
     # Three tasks don't fit on one worker.
-    tasks = [trial.client.submit("sleep 12") for _ in range(3)]
+    tasks = [wait_until(lambda: trial.client.submit("sleep 12"), "a task to be accepted", 30) for _ in range(3)]
     wait_until(are_all_working, "both workers to be busy", 30)
     scale("deployment/worker", 1)
     trial.undo.callback(scale, "deployment/worker", 2)

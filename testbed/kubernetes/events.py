@@ -18,6 +18,7 @@ EVENTS = [
     Event(everyday.second_namespace),
     Event(everyday.longest_name),
     Event(changes.rollout),
+    Event(changes.rollout_while_down, Pages.MAY),
     Event(everyday.restart_everything),
     Event(changes.fewer_workers),
     Event(changes.resize),

@@ -10,11 +10,11 @@ kind: Role
 metadata:
   name: controller
 rules:
-  # It follows the count, and keeps its state in a ConfigMap.
+  # It follows the count, holds rollouts, and keeps its state in a ConfigMap.
   - apiGroups: [apps]
     resources: [statefulsets]
     resourceNames: [coordinator]
-    verbs: [get]
+    verbs: [get, patch]
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [create]
@@ -25,7 +25,7 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  # A restore restarts the nodes.
+  # A restore restarts the nodes, and a held rollout those that are down.
   - apiGroups: [""]
     resources: [pods]
     resourceNames: [coordinator-0, coordinator-1, coordinator-2, coordinator-3, coordinator-4, coordinator-5, coordinator-6]

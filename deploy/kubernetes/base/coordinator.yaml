@@ -85,6 +85,7 @@ spec:
   serviceName: coordinator
   replicas: 3
   # The first start needs all of them. Updates go one by one, and wait until the last one is ready.
+  # `updateStrategy` is left to the controller, which holds a rollout while a node is down.
   podManagementPolicy: Parallel
   template:
     metadata:

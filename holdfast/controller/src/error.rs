@@ -50,6 +50,10 @@ pub enum Error {
         "{node} is a member, but the StatefulSet has no pod for it, so the cluster has less to spare. Raise the count to include it, or run: holdfast members remove {node}"
     )]
     MemberWithoutPod { node: String },
+    #[error(
+        "the rollout waits for {nodes} to be ready, because stopping another node could cost the quorum. `holdfast status` says what is wrong"
+    )]
+    RolloutHeld { nodes: String },
 
     #[error("`coordinator {command}` has failed: {message}")]
     Program { command: String, message: String },
@@ -80,7 +84,7 @@ impl Error {
         move |reason| Error::Io { what: what.clone(), reason }
     }
 
-    /// Whether another process has changed the ConfigMap first. The next round reads it again.
+    /// Whether another process has changed the object first. The next round reads it again.
     pub fn is_conflict(&self) -> bool {
         matches!(self, Error::Kubernetes(error) if error.is_conflict())
     }

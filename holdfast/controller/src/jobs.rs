@@ -9,7 +9,7 @@ use crate::objects::{Pod, StatefulSet, node_name};
 use crate::restore::Restorer;
 use crate::roster::{Roster, Seat};
 use crate::state::State;
-use crate::{Error, keys};
+use crate::{Error, keys, rollout};
 use axum::Router;
 use axum::routing::get;
 use client::Client;
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 const PROBE_PORT: u16 = 8060;
 const PROBE_CONNECTIONS: usize = 16;
 
-/// The pause between two rounds for the members, and between two for a restore.
+/// The pause between two rounds for the members, for rollouts, and for a restore.
 const PAUSE: Duration = Duration::from_secs(2);
 const KEYS_PAUSE: Duration = Duration::from_secs(30);
 const KEYS_RETRY: Duration = Duration::from_secs(5);
@@ -69,6 +69,7 @@ impl ControllerArguments {
         tokio::join!(
             keep_keys(api, &self.keys),
             keep_members(&context),
+            guard_rollouts(api),
             carry_out_restores(&context, self.keys.secure),
             take_backups(&context, &self.schedule),
         );
@@ -182,6 +183,14 @@ async fn announce_changes(api: &Api, before: &Roster, after: &Roster) {
         {
             announce(api, reason, &format!("{} {predicate}", node_name(ordinal))).await;
         }
+    }
+}
+
+async fn guard_rollouts(api: &Api) {
+    let mut watch = JobWatch::new("RolloutHeld");
+    loop {
+        watch.note(api, rollout::round(api).await).await;
+        sleep(PAUSE).await;
     }
 }
 

@@ -1,8 +1,8 @@
 //! `holdfast kubernetes`: runs a cluster that the Helm chart has installed.
 //!
 //! The *controller* is one pod beside the nodes. It makes the Secrets, keeps the members in step with the chart's
-//! replica count, takes the nightly backups, and carries out restores. Each node's pod runs `enter` before the node
-//! starts, and `leave` before it stops. They all share one ConfigMap (see `state`).
+//! replica count, holds rollouts that would cost the quorum, takes the nightly backups, and carries out restores. Each
+//! node's pod runs `enter` before the node starts, and `leave` before it stops. They all share one ConfigMap (see `state`).
 //!
 //! Invariant: a member starts and serves without the controller and without Kubernetes' API.
 
@@ -18,6 +18,7 @@ mod leave;
 mod members;
 mod objects;
 mod restore;
+mod rollout;
 mod roster;
 mod state;
 
@@ -34,7 +35,7 @@ pub enum KubernetesCommand {
     /// Replace the data of every node with a backup.
     ///
     /// It verifies the backup and asks before it changes anything. The controller then stops the nodes, and starts them
-    /// as a new cluster. Their old data goes into quarantine. If this command is interrupted, the restore goes on, and
+    /// as a new cluster. Their old data goes into quarantine. If this command is interrupted, the restore continues, and
     /// the same command follows it again.
     ///
     /// Exit code 0: the cluster runs on the backup. 1: it was refused or cancelled. 2: it has not finished.

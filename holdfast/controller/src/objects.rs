@@ -1,9 +1,10 @@
 //! The nodes' StatefulSet and its pods. A pod's *ordinal* is the number at the end of its name, which is also its node's id.
 
 use crate::Error;
+use jiff::Timestamp;
 use kubernetes::Api;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -34,26 +35,53 @@ pub struct Metadata {
     pub uid: String,
     pub resource_version: String,
     #[serde(default)]
-    annotations: BTreeMap<String, String>,
-    deletion_timestamp: Option<String>,
+    pub generation: u64,
+    #[serde(default)]
+    pub annotations: BTreeMap<String, String>,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+    #[serde(default)]
+    pub creation_timestamp: Timestamp,
+    /// When a stopping pod must have ended.
+    pub deletion_timestamp: Option<Timestamp>,
 }
 
 #[derive(Debug, Deserialize)]
 pub struct StatefulSet {
     pub metadata: Metadata,
     pub spec: StatefulSetSpec,
+    #[serde(default)]
+    pub status: StatefulSetStatus,
 }
 
 #[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct StatefulSetSpec {
     /// How many pods run. `kubectl scale` changes this, so it says nothing about the members.
     pub replicas: u32,
     template: Value,
+    #[serde(default)]
+    pub update_strategy: Value,
+}
+
+/// A *revision* names one version of the pod template.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StatefulSetStatus {
+    pub observed_generation: u64,
+    /// The revision that the last finished rollout led to.
+    pub current_revision: String,
+    /// The revision of the present template.
+    pub update_revision: String,
 }
 
 impl StatefulSet {
+    pub fn path(api: &Api) -> Result<String, Error> {
+        Ok(api.path("apps/v1", &format!("statefulsets/{COORDINATOR}"))?)
+    }
+
     pub async fn read(api: &Api) -> Result<StatefulSet, Error> {
-        let path = api.path("apps/v1", &format!("statefulsets/{COORDINATOR}"))?;
+        let path = StatefulSet::path(api)?;
         api.get(&path).await?.ok_or_else(|| Error::Missing(format!("the StatefulSet {COORDINATOR}")))
     }
 
@@ -97,11 +125,30 @@ pub struct Pod {
 #[derive(Debug, Default, Deserialize)]
 struct PodStatus {
     phase: Option<String>,
+    #[serde(default)]
+    conditions: Vec<Value>,
 }
 
 impl Pod {
     pub fn path(api: &Api, ordinal: u32) -> Result<String, Error> {
         Ok(api.path("v1", &format!("pods/{}", node_name(ordinal)))?)
+    }
+
+    /// Deletes the pod with this `uid`, and spares one that has taken its place meanwhile.
+    pub async fn delete(api: &Api, ordinal: u32, uid: Option<&str>) -> Result<(), Error> {
+        let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
+        Ok(api.delete(&Pod::path(api, ordinal)?, &options).await?)
+    }
+
+    pub fn revision(&self) -> Option<&String> {
+        self.metadata.labels.get("controller-revision-hash")
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.status
+            .conditions
+            .iter()
+            .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
     }
 
     pub fn is_stopping(&self) -> bool {
@@ -117,7 +164,6 @@ impl Pod {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn stateful_set(annotation: Option<&str>, replicas: u32, peers: u32) -> StatefulSet {
         let peers = Vec::from_iter((0..peers).map(|n| format!("coordinator-{n}.coordinator:8080"))).join(",");

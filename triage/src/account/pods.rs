@@ -145,8 +145,8 @@ fn next_step(node: &str, pod: &Pod, view: &ClusterView) -> NextStep {
         view.reporting().any(|(other, _)| view.pod(other.name()).is_some_and(Pod::is_in_rollout));
     if has_working_pod && view.has_majority() && view.quorum.can_lose == 0 {
         return for_state(node, pod, view).then(
-            "Undo the unfinished rollout only if that fails: it would restart another node, and so briefly stop the \
-             cluster.",
+            "Undo the unfinished rollout only if that fails. Unless the controller holds it, the undo restarts \
+             another node, and so briefly stops the cluster.",
         );
     }
     undo_rollout(pod, set)
@@ -269,8 +269,8 @@ fn raise_memory_limit(pod: &Pod, kill: &ContainerExit, view: &ClusterView) -> Op
     let would_cost_quorum = view.has_majority() && view.quorum.can_lose == 0 && !is_replaced_first;
     let mut step = if would_cost_quorum {
         NextStep::to("To see the pod's limit and its restarts", describe_pod(pod)).then(&format!(
-            "Raising the limit restarts a healthy node first, which briefly stops the cluster. When you can afford \
-             that, run {raise}."
+            "Unless the controller holds the rollout, raising the limit restarts a healthy node first, which briefly \
+             stops the cluster. When you can afford that, run {raise}."
         ))
     } else {
         NextStep::to("Raise the memory limit", raise).then("That restarts the nodes in turn.")

@@ -10,11 +10,11 @@ kind: Role
 metadata:
   {{- include "holdfast.metadata" (list . "controller") | nindent 2 }}
 rules:
-  # It follows the count, and keeps its state in a ConfigMap.
+  # It follows the count, holds rollouts, and keeps its state in a ConfigMap.
   - apiGroups: [apps]
     resources: [statefulsets]
     resourceNames: [coordinator]
-    verbs: [get]
+    verbs: [get, patch]
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [create]
@@ -25,7 +25,7 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  # A restore restarts the nodes.
+  # A restore restarts the nodes, and a held rollout those that are down.
   - apiGroups: [""]
     resources: [pods]
     resourceNames: [{{ include "holdfast.nodePods" . }}]
@@ -49,7 +49,7 @@ rules:
   # It restarts the programs that read users or a token only when they start, and waits for them.
   - apiGroups: [apps]
     resources: [statefulsets]
-    resourceNames: [coordinator, monitor]
+    resourceNames: [monitor]
     verbs: [get, patch]
   - apiGroups: [apps]
     resources: [statefulsets]

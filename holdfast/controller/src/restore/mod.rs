@@ -201,10 +201,7 @@ impl Pods {
                 continue;
             }
 
-            // The uid spares a pod that has taken this one's place meanwhile.
-            let options =
-                json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": pod_uid}});
-            api.delete(&Pod::path(api, *ordinal)?, &options).await?;
+            Pod::delete(api, *ordinal, pod_uid.as_deref()).await?;
             waits.push(format!("{node} is stopping"));
         }
         Ok(waits.join("; "))
