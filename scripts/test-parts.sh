@@ -102,7 +102,9 @@ interfaces_part() {
 kubernetes_part() {
     local name="events on Kubernetes" lacking
     if lacking=$(kubernetes_lab --check 2>&1); then
-        step "$name" kubernetes_lab --programs "$(target_folder)/debug" --keep "$reports/kubernetes"
+        # Beside Kubernetes itself, unoptimized programs miss the events' limits for pauses.
+        step "release build" build_programs release
+        step "$name" kubernetes_lab --programs "$(target_folder)/release" --keep "$reports/kubernetes"
     else
         row skipped "$name" "$lacking"
     fi

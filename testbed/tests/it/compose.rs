@@ -45,9 +45,8 @@ impl Composed {
     fn start() -> Composed {
         let podman = Podman::new().unwrap();
         podman.have_image(DEBIAN_WITH_SYSTEMD).unwrap();
-        podman
-            .build(IMAGE, &root().join("Dockerfile"), &root(), &[&format!("BASE={DEBIAN_WITH_SYSTEMD}")])
-            .unwrap();
+        let arguments = [&format!("BASE={DEBIAN_WITH_SYSTEMD}"), "PACKAGES=python3-pytest"];
+        podman.build(IMAGE, &root().join("Dockerfile"), &root(), &arguments).unwrap();
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("patient.yml"), PATIENT).unwrap();
         let socket = format!("unix://{}", folder.path().join("engine.sock").display());
@@ -100,6 +99,16 @@ impl Composed {
         .await;
     }
 
+    /// Runs a pytest suite from a container that is no worker's, so that the project has to be sent.
+    fn run_pytest(&self) -> String {
+        let client = self.of("monitor");
+        let suite = root().join("testbed/kubernetes/suite");
+        self.podman.run(&["cp", suite.to_str().unwrap(), &format!("{client}:/builds/shop")]).unwrap();
+
+        let script = "cd /builds/shop && HOLDFAST_COORDINATORS=coordinator-node1:8080 timeout 100 holdfast test pytest 2>&1";
+        self.run(&client, &["sh", "-c", script]).unwrap()
+    }
+
     fn pid(&self, container: &str) -> String {
         self.podman.run(&["inspect", "--format={{.State.Pid}}", container]).unwrap().trim().to_owned()
     }
@@ -132,6 +141,9 @@ mod slow {
             println!("the services are ready after {:.1} s", began.elapsed().as_secs_f64());
             let suite = "for i in 1 2 3 4 5 6; do echo \"test $i -gt 0\"; done | timeout 100 holdfast submit --wait 2>&1";
             composed.run(&composed.of("worker1"), &["sh", "-c", suite]).unwrap();
+            let report = composed.run_pytest();
+            assert!(report.contains("6 passed"), "{report}");
+
             let node = "coordinator-node2";
             let old = composed.pid(node);
             composed.podman.run(&["kill", node]).unwrap();
