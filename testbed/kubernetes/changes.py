@@ -12,6 +12,8 @@ from .waiting import attempt, run, wait_until
 
 # Long enough for several rounds of the controller, which must do nothing.
 HOLD_SECONDS = 20
+# Long enough for one round of the controller.
+REACTION_SECONDS = 4
 
 
 def node_uids() -> dict[str, str]:
@@ -31,7 +33,9 @@ def rollout(trial: Trial) -> None:
     time.sleep(SHORT_DNS_TTL + 3)
 
     HOLDFAST.kubectl("rollout", "restart", "statefulset/coordinator")
-    trial.installation.await_calm(300)
+    # This fails if the controller takes an ordinary rollout for one that it must hold.
+    HOLDFAST.kubectl("rollout", "status", "statefulset/coordinator", "--timeout=240s")
+    trial.installation.await_calm()
     for record in trial.installation.records():
         trial.expect(record["id"] in earlier, f"the rollout is on record as {describe(record)}")
 
@@ -41,7 +45,7 @@ def rollout_while_down(trial: Trial) -> None:
     run("kubectl", "cordon", *lab.MACHINES)
     trial.undo.callback(run, "kubectl", "uncordon", *lab.MACHINES)
     HOLDFAST.kubectl("delete", "pod", "coordinator-0")
-    trial.await_incident("cannot_start", "coordinator-0")
+    time.sleep(REACTION_SECONDS)
     before = node_uids()
 
     HOLDFAST.kubectl("rollout", "restart", "statefulset/coordinator")

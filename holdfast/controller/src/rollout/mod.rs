@@ -21,8 +21,8 @@ use serde_json::{Value, json};
 const HELD_ANNOTATION: &str = "holdfast/rollout-held";
 /// An operator turns holds off by setting this annotation to `false`.
 const SWITCH_ANNOTATION: &str = "holdfast/hold-rollouts";
-/// How long a pod that a rollout has replaced may take to get ready, before the rollout counts as stuck.
-const START_LIMIT: SignedDuration = SignedDuration::from_secs(120);
+/// A rollout is stuck if its new pod takes this long to get ready, or the old one stays this long past its end.
+const PATIENCE: SignedDuration = SignedDuration::from_secs(120);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Strategy {
@@ -146,12 +146,10 @@ impl Rollout {
     /// Whether a rollout has reached this ordinal, and is not stuck there. Kubernetes then waits for its pod.
     fn is_being_rolled(&self, ordinal: usize) -> bool {
         let is_reached = (ordinal + 1..self.pods.len()).all(|higher| self.is_updated(higher));
+        let is_overdue = |since: Timestamp| self.now.duration_since(since) > PATIENCE;
         let is_stuck = self.pod(ordinal).is_some_and(|pod| match pod.metadata.deletion_timestamp {
-            Some(must_end_at) => self.now > must_end_at,
-            None => {
-                !self.is_outdated(pod)
-                    && self.now.duration_since(pod.metadata.creation_timestamp) > START_LIMIT
-            }
+            Some(must_end_at) => is_overdue(must_end_at),
+            None => !self.is_outdated(pod) && is_overdue(pod.metadata.creation_timestamp),
         });
         self.is_under_way() && is_reached && !is_stuck
     }

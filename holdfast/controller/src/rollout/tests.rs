@@ -22,7 +22,7 @@ fn pod(words: &str) -> Option<Pod> {
             "resourceVersion": "1",
             "labels": {"controller-revision-hash": words.split(' ').next()},
             "creationTimestamp": if words.contains("young") { JUST_NOW } else { LONG_AGO },
-            "deletionTimestamp": words.contains("stopping").then_some(if words.contains("overdue") { LONG_AGO } else { NOW }),
+            "deletionTimestamp": words.contains("stopping").then_some(if words.contains("overdue") { LONG_AGO } else { JUST_NOW }),
         },
         "status": {"conditions": [{"type": "Ready", "status": if words.contains("down") { "False" } else { "True" }}]},
     });
