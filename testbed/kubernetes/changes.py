@@ -122,6 +122,7 @@ def scaled_to_zero(trial: Trial) -> None:
     trial.await_page()
     trial.follow_advice(incident)
     trial.installation.await_calm()
+    trial.forbid("crashed stopped name_resolution")
 
 
 def machine_drained(trial: Trial) -> None:

@@ -54,11 +54,16 @@ fn is_transient(finding: &Finding, now: &ClusterView) -> bool {
         match finding.cause {
             // The node has stopped, so the facts about its pod are out of date.
             Cause::Stopped => node.stopped_at.is_some_and(|at| seconds_since(at) < SURVEY_SECONDS),
-            // Without a majority, no peer shows that the pod is new. Kubernetes does.
+            // If all nodes stop together, none is left to pass on the last one's goodbye.
+            Cause::Crashed => {
+                let is_alone = now.reporting().next().is_none();
+                is_alone && node.last_report_at.is_some_and(|at| seconds_since(at) < SURVEY_SECONDS)
+            }
+            // After an outage, no peer shows that the pod is new. Kubernetes does.
             Cause::Names => {
                 let running_seconds = pod.state_ms as f64 / 1e3;
                 let was_reached = node.last_report_at.is_some_and(|at| seconds_since(at) < running_seconds);
-                !now.has_majority() && !was_reached && running_seconds < SPREAD_SECONDS
+                !was_reached && running_seconds < SPREAD_SECONDS
             }
             _ => false,
         }

@@ -138,14 +138,37 @@ fn a_scale_to_zero_is_one_outage_although_no_node_answers() {
 }
 
 #[test]
-fn names_are_not_blamed_while_all_pods_are_new() {
-    let blames_names = |state_ms: u64| {
-        let round = observe(&[1, 2, 3], &[1, 2, 3].map(|n| pod(n, &json!({"state_ms": state_ms}))));
-        round.findings.iter().any(|finding| finding.cause == Cause::Names)
+fn names_are_not_blamed_while_the_silent_pods_are_new() {
+    for silent in [&[1, 2, 3][..], &[3]] {
+        let blames_names = |state_ms: u64| {
+            let round = observe(silent, &[1, 2, 3].map(|n| pod(n, &json!({"state_ms": state_ms}))));
+            round.findings.iter().any(|finding| finding.cause == Cause::Names)
+        };
+
+        assert!(!blames_names(1_000), "{silent:?}");
+        assert!(blames_names(60_000), "{silent:?}");
+    }
+}
+
+#[test]
+fn nodes_that_all_fall_silent_have_crashed_only_once_kubernetes_could_tell_otherwise() {
+    let blames_crash = |state: &str, seconds: u32| {
+        let mut facts = DaemonFacts::default();
+        facts.pods = Vec::from_iter((1..=3).map(|n| pod(n, &json!({"state": state}))));
+        let mut observer = Observer::new(Default::default(), 1.0);
+        observer.observe_reports(&Answers::healthy(3, 1, 7, 0.0).0, reports::after(0.0));
+
+        (1..=seconds).map(f64::from).any(|second| {
+            let mut answers = Answers::healthy(3, 1, 7, second);
+            answers.kill(1).kill(2).kill(3);
+            let daemons = vec![HeardDaemon::new("d1".into(), 0, facts.clone())];
+            let input = Input { at: reports::after(second), reports: answers.0, daemons, ..Input::default() };
+            observer.observe(&input).findings.iter().any(|finding| finding.cause == Cause::Crashed)
+        })
     };
 
-    assert!(!blames_names(1_000));
-    assert!(blames_names(60_000));
+    assert!(!blames_crash("running", 8));
+    assert!(blames_crash("running", 20) && blames_crash("exited", 8));
 }
 
 #[test]
