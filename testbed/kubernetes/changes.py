@@ -5,10 +5,10 @@ import time
 
 from . import lab
 from .failures import VICTIM, keep_template, spread_nodes
-from .image import NAME
-from .installations import HOLDFAST, describe
+from .image import CTR, NAME
+from .installations import CHART, HOLDFAST, describe
 from .trial import SHORT_DNS_TTL, USUAL_DNS_TTL, Trial
-from .waiting import attempt, run, wait_until
+from .waiting import attempt, ending_of, run, wait_until
 
 # Long enough for several rounds of the controller, which must do nothing.
 HOLD_SECONDS = 20
@@ -162,6 +162,29 @@ def image_mistyped(trial: Trial) -> None:
     keep_template(trial)
     HOLDFAST.kubectl("set", "image", "statefulset/coordinator", f"*={NAME}:typo")
     follow_stuck_rollout(trial, "ErrImagePull|ImagePullBackOff|pull image", "typo", r"node\d")
+
+
+def new_image(trial: Trial) -> None:
+    """`helm upgrade` refuses a mistyped `image.tag` before it stops a pod, and then rolls the right one out."""
+    chart = trial.chart
+    before = {pod.uid for pod in HOLDFAST.pods()}
+
+    mistake = "upgrade", "holdfast", CHART, "--reuse-values", "--set", "image.tag=typo", "--timeout", "20s"
+    refused = attempt("helm", "--namespace", HOLDFAST.name, *mistake)
+    trial.log(ending_of(refused))
+    trial.expect("pre-upgrade hooks failed" in refused.stderr, "Helm does not end with the error in the manual")
+    warnings = HOLDFAST.kubectl("events", "--types=Warning")
+    trial.expect(f"{NAME}:typo" in warnings, "the namespace's events do not name the image")
+    chart.await_calm()
+    trial.expect({pod.uid for pod in HOLDFAST.pods()} == before, "the refused upgrade replaces or leaves a pod")
+
+    for machine in lab.MACHINES:
+        lab.on(machine, *CTR, "images", "tag", "--force", f"{NAME}:lab", f"{NAME}:next")
+        trial.undo.callback(lab.on, machine, *CTR, "images", "remove", f"{NAME}:next")
+    trial.undo.callback(chart.upgrade, "--set", "image.tag=lab", "--wait")
+    chart.upgrade("--set", "image.tag=next")
+    chart.await_calm(300)
+    trial.expect(not before & {pod.uid for pod in HOLDFAST.pods()}, "a pod keeps the old image")
 
 
 def unschedulable(trial: Trial) -> None:

@@ -30,6 +30,7 @@ EVENTS = [
     Event(failures.log_damaged),
     Event(failures.database_damaged),
     Event(changes.image_mistyped, Pages.MAY),
+    Event(changes.new_image),
     Event(changes.unschedulable, Pages.MAY),
     Event(failures.out_of_memory, Pages.MAY),
     Event(failures.machine_dies, Pages.MUST, FAILOVER_SECONDS),
