@@ -16,8 +16,17 @@ pub(super) fn wording(cause: Cause, view: &ClusterView) -> Option<Wording> {
     };
     let command = Command::for_cluster(view, |cluster| format!("holdfast {subcommand} {cluster}"));
 
+    let workers = if setback.scope == Scope::Workers { setback.names.as_slice() } else { &[] };
+    let (held, in_service): (Vec<String>, Vec<String>) =
+        workers.iter().cloned().partition(|id| is_held(id, view));
+
+    let mut no_repair = "Holdfast does not repair tests, or the workers' hosts".to_owned();
+    if !held.is_empty() {
+        no_repair += &fill(". Meanwhile, NAMES [is|are] on hold", "NAMES", &held, "");
+    }
+
     let mut next_step = NextStep::using(purpose, command, "").after(advice(cause, setback));
-    if let Some(worker) = first_in_service(setback, view) {
+    if let Some(worker) = in_service.first() {
         let worker = shell_word(worker);
         let hold = Command::for_cluster(view, |cluster| format!("holdfast workers hold {worker} {cluster}"));
         next_step =
@@ -27,24 +36,17 @@ pub(super) fn wording(cause: Cause, view: &ClusterView) -> Option<Wording> {
     Some(Wording {
         title: Some(fill(title(setback), "NAMES", &setback.names, "")),
         impact: Some(impact(setback)),
-        no_repair: Some("Holdfast does not repair tests, or the workers' hosts".into()),
+        no_repair: Some(no_repair),
         next_step: Some(next_step),
     })
 }
 
-/// The first worker of the setback that neither the cluster nor an operator holds.
-fn first_in_service<'a>(setback: &'a Setback, view: &ClusterView) -> Option<&'a String> {
-    if setback.scope != Scope::Workers {
-        return None;
-    }
-
-    let is_held = |id: &String| {
-        view.work_health().is_some_and(|work| {
-            work.held_by_operator.contains(id)
-                || work.bad_workers.iter().any(|bad| bad.worker_id == *id && bad.not_held_because.is_none())
-        })
-    };
-    setback.names.iter().find(|id| !is_held(id))
+/// Whether the cluster or an operator holds the worker.
+fn is_held(id: &String, view: &ClusterView) -> bool {
+    view.work_health().is_some_and(|work| {
+        work.held_by_operator.contains(id)
+            || work.bad_workers.iter().any(|bad| bad.worker_id == *id && bad.not_held_because.is_none())
+    })
 }
 
 fn title(setback: &Setback) -> &'static str {

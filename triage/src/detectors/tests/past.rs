@@ -145,7 +145,7 @@ fn a_worker_at_fault_is_named_without_the_leaders_list() {
 }
 
 #[test]
-fn the_advice_offers_a_hold_unless_the_worker_is_held() {
+fn an_incident_either_offers_a_hold_or_tells_of_it() {
     let setback = json!({"scope": "workers", "outcome": "failed", "names": ["w2"]});
     for (work, offers_hold) in [
         (json!({}), true),
@@ -156,6 +156,7 @@ fn the_advice_offers_a_hold_unless_the_worker_is_held() {
 
         let account = format!("{:?}", incident.account);
         assert_eq!(account.contains("holdfast workers hold w2 "), offers_hold, "{account}");
+        assert_eq!(account.contains("Meanwhile, w2 is on hold"), !offers_hold, "{account}");
     }
 }
 
