@@ -502,7 +502,7 @@ fn without_a_leader_tasks_and_workers_are_a_memory_and_no_clock_runs() {
 fn a_workers_limit_is_shown_in_words_and_holdfasts_own_labels_are_hidden() {
     let list = json!({"workers": [{
         "worker_id": "ci-1", "state": "active", "slots": 2, "running": 0, "types": ["tests"], "resources": {},
-        "labels": {"job": "17", "holdfast/only": "job", "holdfast/trees": "yes"},
+        "labels": {"job": "17", "worker": "ci-1", "holdfast/only": "job", "holdfast/trees": "yes"},
         "registered_at": "2026-09-21T13:00:01Z",
     }]});
     let page = workers::workers_page(&seen(), None, &answered(serde_json::from_value(list).unwrap()), None);

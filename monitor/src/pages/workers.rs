@@ -6,7 +6,7 @@ use super::cluster_lookup::{ClusterLookup, NO_LIST};
 use super::format::{counted, grouped, moment, percent_of, query};
 use super::{PageModel, button};
 use api::outcome::{RecentOutcomes, WorkerOutcomes};
-use api::worker::{ONLY_LABEL, WorkerList, WorkerRecord, WorkerState};
+use api::worker::{ID_LABEL, ONLY_LABEL, WorkerList, WorkerRecord, WorkerState};
 use triage::evidence::report::{Span, shorten};
 use web::fragments::{Button, Mark, Tone};
 use web::listings::{Choice, WorkerRow, Workers};
@@ -152,7 +152,8 @@ fn row(
     are_lost_replaced: bool,
 ) -> WorkerRow {
     let recent = outcomes.and_then(|outcomes| outcomes.workers.get(&worker.worker_id));
-    let labels = worker.labels.iter().filter(|(key, _)| !key.starts_with(INTERNAL_LABEL_PREFIX));
+    let is_shown = |key: &str| key != ID_LABEL && !key.starts_with(INTERNAL_LABEL_PREFIX);
+    let labels = worker.labels.iter().filter(|(key, _)| is_shown(key));
     let labels = labels.take(SHOWN_LABELS).map(|(k, v)| shorten(&format!("{k}={v}"), 80));
     let resources: Vec<String> =
         worker.resources.iter().take(SHOWN_LABELS).map(|(k, n)| format!("{} {k}", grouped(*n))).collect();
