@@ -102,7 +102,7 @@ interfaces_part() {
 kubernetes_part() {
     local name="events on Kubernetes" lacking
     if lacking=$(kubernetes_lab --check 2>&1); then
-        # Beside Kubernetes itself, unoptimized programs miss the events' limits for pauses.
+        # The events' limits for pauses are meant for optimized programs.
         step "release build" build_programs release
         step "$name" kubernetes_lab --programs "$(target_folder)/release" --keep "$reports/kubernetes"
     else
