@@ -11,6 +11,7 @@ use coordinator_config::{Config, Grade, Remark};
 use coordinator_node::raft::data_dir::{VOLUMES, own_files};
 use futures_util::future::join_all;
 use program::condition::{self, Reason};
+use program::proc_files::{read_table, unescaped_path};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -41,8 +42,7 @@ pub async fn wait_for_files(config: &Config) {
     client::files::wait_for(config.needed_files()).await;
 
     let unmounted = Reason::WaitingForVolume.about("");
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    while let Some(point) = awaited_mount(&config.data_dir, &read("/etc/fstab"), &read("/proc/self/mounts")) {
+    while let Some(point) = awaited_mount(&config.data_dir, &read_table("/etc/fstab"), &read_table("/proc/self/mounts")) {
         let mount = format!("sudo mount {}", program::shell_word(&point.to_string_lossy()));
         let point = point.display();
         let folder = config.data_dir.display();
@@ -105,8 +105,7 @@ fn mount_points(table: &str) -> Vec<PathBuf> {
         .lines()
         .filter(|line| !line.trim_start().starts_with('#'))
         .filter_map(|line| line.split_whitespace().nth(1))
-        // The format writes a space in a path as an octal escape.
-        .map(|point| PathBuf::from(point.replace("\\040", " ")))
+        .map(unescaped_path)
         .collect()
 }
 

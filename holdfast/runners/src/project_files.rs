@@ -5,6 +5,7 @@
 
 use crate::View;
 use crate::checkout::git;
+use program::proc_files;
 use std::collections::HashSet;
 use std::fs::{DirEntry, Metadata};
 use std::os::unix::fs::MetadataExt;
@@ -144,24 +145,16 @@ pub fn is_among(file: &Path, outputs: &[PathBuf]) -> bool {
 ///
 /// A shell puts all processes of a pipeline into one process group, so this searches the group of this process.
 pub fn written_by_pipeline() -> Vec<PathBuf> {
-    let own_group = process_group(Path::new("/proc/self"));
+    let Some(own) = proc_files::stat("self") else { return Vec::new() };
 
     let mut files = Vec::new();
     for entry in entries_of(Path::new("/proc")) {
-        let process = entry.path();
-        if process_group(&process) == own_group {
-            files.extend(open_for_writing(&process));
+        let process = proc_files::stat(entry.file_name().display());
+        if process.is_some_and(|process| process.pgrp == own.pgrp) {
+            files.extend(open_for_writing(&entry.path()));
         }
     }
     files
-}
-
-/// Returns the id of a process's group. `process` is its folder in `/proc`.
-fn process_group(process: &Path) -> Option<String> {
-    let status = std::fs::read_to_string(process.join("stat")).ok()?;
-    // The program's name is followed by the state, the parent and the process group.
-    let (_, after_name) = status.rsplit_once(") ")?;
-    after_name.split(' ').nth(2).map(str::to_owned)
 }
 
 /// Returns the regular files that a process has open for writing. `process` is its folder in `/proc`.

@@ -4,6 +4,8 @@
 //! `/proc`, and both are checked before every signal.
 
 use crate::Error;
+use procfs::net::TcpState;
+use program::proc_files::{self, Stat, has_ended};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -34,13 +36,13 @@ pub struct ProcessRef {
 impl ProcessRef {
     /// The process that has `pid` now; none if there is none, or only a zombie.
     pub fn of(name: &str, pid: u32) -> Option<ProcessRef> {
-        let stat = Stat::read(pid)?;
-        (!stat.has_ended()).then(|| ProcessRef { name: name.to_owned(), pid, start_ticks: stat.start_ticks })
+        let stat = proc_files::stat(pid)?;
+        (!has_ended(&stat)).then(|| ProcessRef { name: name.to_owned(), pid, start_ticks: stat.starttime })
     }
 
     /// True while it runs. A zombie does not run.
     pub fn is_alive(&self) -> bool {
-        Stat::read(self.pid).is_some_and(|stat| stat.start_ticks == self.start_ticks && !stat.has_ended())
+        proc_files::stat(self.pid).is_some_and(|stat| stat.starttime == self.start_ticks && !has_ended(&stat))
     }
 
     /// Sends a signal, unless the process has ended or its pid was reused. Returns whether the signal was sent.
@@ -57,54 +59,21 @@ impl ProcessRef {
     /// Returns the children of the process, their children, and so on.
     fn descendants(&self) -> Vec<ProcessRef> {
         let all: Vec<(u32, Stat)> =
-            pids().into_iter().filter_map(|pid| Some((pid, Stat::read(pid)?))).collect();
+            pids().into_iter().filter_map(|pid| Some((pid, proc_files::stat(pid)?))).collect();
 
         let mut to_visit = VecDeque::from([self.pid]);
         let mut found = Vec::new();
         while let Some(parent) = to_visit.pop_front() {
-            for (pid, stat) in all.iter().filter(|(_, stat)| stat.parent == parent) {
+            for (pid, stat) in all.iter().filter(|(_, stat)| u32::try_from(stat.ppid) == Ok(parent)) {
                 to_visit.push_back(*pid);
                 found.push(ProcessRef {
                     name: format!("child of {}", self.name),
                     pid: *pid,
-                    start_ticks: stat.start_ticks,
+                    start_ticks: stat.starttime,
                 });
             }
         }
         found
-    }
-}
-
-/// What `/proc/PID/stat` says.
-struct Stat {
-    /// The state as a letter. `Z` and `X` mean that the first thread has exited.
-    state: u8,
-    parent: u32,
-    threads: u32,
-    start_ticks: u64,
-}
-
-impl Stat {
-    fn read(pid: u32) -> Option<Stat> {
-        Stat::parse(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
-    }
-
-    /// Parses the file. Its second field is the program's name in parentheses, which may itself contain spaces and
-    /// parentheses. So the other fields are counted from the last `)`.
-    fn parse(text: &str) -> Option<Stat> {
-        let fields: Vec<&str> = text[text.rfind(')')? + 1..].split_whitespace().collect();
-        Some(Stat {
-            state: *fields.first()?.as_bytes().first()?,
-            parent: fields.get(1)?.parse().ok()?,
-            threads: fields.get(17)?.parse().ok()?,
-            start_ticks: fields.get(19)?.parse().ok()?,
-        })
-    }
-
-    /// True if all threads of the process have exited. The state alone does not show that: a process is a zombie once its
-    /// first thread has exited, but keeps its files and ports while another thread is still blocked.
-    fn has_ended(&self) -> bool {
-        matches!(self.state, b'Z' | b'X') && self.threads <= 1
     }
 }
 
@@ -139,25 +108,11 @@ pub fn coordinators_with_config(name: &str, config: &Path) -> Vec<ProcessRef> {
         .collect()
 }
 
-/// Returns the inode of the socket that listens on `port`, according to a table such as `/proc/net/tcp`.
-fn listening_socket_inode(table: &str, port: u16) -> Option<String> {
-    const LISTEN_STATE: &str = "0A";
-
-    let text = std::fs::read_to_string(table).ok()?;
-    text.lines().skip(1).find_map(|line| {
-        // Field 1 is the local `ADDRESS:PORT` in hexadecimal, field 3 is the state, and field 9 is the inode.
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let local_port = u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()?;
-        let listens_on_port = local_port == port && *fields.get(3)? == LISTEN_STATE;
-        listens_on_port.then(|| (*fields.get(9).unwrap_or(&"")).to_owned())
-    })
-}
-
 /// Returns the name and pid of the process that listens on a TCP port of this machine, if `/proc` shows it to this
 /// user.
 pub fn listener_on(port: u16) -> Option<String> {
-    let inode =
-        ["/proc/net/tcp", "/proc/net/tcp6"].iter().find_map(|table| listening_socket_inode(table, port))?;
+    let mut sockets = [procfs::net::tcp(), procfs::net::tcp6()].into_iter().flatten().flatten();
+    let inode = sockets.find(|socket| socket.state == TcpState::Listen && socket.local_address.port() == port)?.inode;
 
     let wanted = PathBuf::from(format!("socket:[{inode}]"));
     let pid = pids().into_iter().find(|pid| {
@@ -248,7 +203,7 @@ impl ChildProcess {
             command.spawn().map_err(Error::io(format!("start {}", command.get_program().display())))?;
         let pid = child.id();
         // Even a child that has exited already has a start time in `/proc`, because it is a zombie until it is reaped.
-        let start_ticks = Stat::read(pid).map(|s| s.start_ticks).unwrap_or_default();
+        let start_ticks = proc_files::stat(pid).map(|stat| stat.starttime).unwrap_or_default();
         let process = ProcessRef { name: name.to_owned(), pid, start_ticks };
         Ok(ChildProcess { process, log_file: log_file.to_owned(), child })
     }
@@ -394,21 +349,6 @@ mod tests {
             assert!(began.elapsed() < Duration::from_secs(10), "waited 10 s for {what}");
             std::thread::sleep(Duration::from_millis(5));
         }
-    }
-
-    #[test]
-    fn a_name_with_parentheses_does_not_shift_the_fields() {
-        let stat = Stat::parse("7 (a) b (c)) S 3 7 7 0 -1 4 0 0 0 0 1 2 3 4 20 0 1 0 991 5 6").unwrap();
-        assert_eq!((stat.state, stat.parent, stat.threads, stat.start_ticks), (b'S', 3, 1, 991));
-    }
-
-    #[test]
-    fn a_zombie_is_over_once_its_last_thread_is() {
-        let of = |state: &str, threads: u32| {
-            Stat::parse(&format!("7 (a) {state} 3 7 7 0 -1 4 0 0 0 0 1 2 3 4 20 0 {threads} 0 991 5 6"))
-                .unwrap()
-        };
-        assert!(of("Z", 1).has_ended() && !of("Z", 2).has_ended() && !of("S", 1).has_ended());
     }
 
     #[test]

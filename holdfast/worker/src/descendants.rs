@@ -7,6 +7,7 @@
 //! Invariant: a process is identified by its pid and its start time, so a signal never reaches an unrelated process
 //! that has reused the pid. Names, environments and open files prove nothing, and are ignored.
 
+use program::proc_files;
 use rustix::io::Errno;
 use rustix::process::{
     Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal, test_kill_process,
@@ -29,24 +30,13 @@ struct Stat {
 
 impl Stat {
     fn read(pid: Pid) -> Option<Stat> {
-        // The process chooses its name, which may hold brackets and need not be UTF-8.
-        let bytes = std::fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
-        let text = String::from_utf8_lossy(&bytes);
-        let (_pid_and_name, after_name) = text.rsplit_once(") ")?;
-        let fields: Vec<&str> = after_name.split(' ').collect();
-
-        // proc(5) numbers the fields from 1, and `fields` begins with the third. So the indexes are: 0 for the state, 1 for
-        // the parent, 2 for the group, 17 for the number of threads, and 19 for the start time.
-        //
-        // A process with other threads counts as running, although it looks like a zombie once its first thread has
-        // exited.
-        let has_other_threads = fields.get(17)?.parse::<u32>().ok()? > 1;
+        let stat = proc_files::stat(pid.as_raw_nonzero())?;
         Some(Stat {
             pid,
-            parent: fields[1].parse().ok()?,
-            group: fields[2].parse().ok()?,
-            start_ticks: fields.get(19)?.parse().ok()?,
-            is_running: has_other_threads || !matches!(fields[0], "Z" | "X"),
+            parent: stat.ppid,
+            group: stat.pgrp,
+            start_ticks: stat.starttime,
+            is_running: !proc_files::has_ended(&stat),
         })
     }
 

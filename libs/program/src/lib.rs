@@ -22,6 +22,7 @@ mod memory_file;
 pub mod owner;
 pub mod pem;
 pub mod private;
+pub mod proc_files;
 pub mod retry_after;
 pub mod rotating_file;
 pub mod secrets;

@@ -7,6 +7,7 @@
 //! Each group is a folder in a mounted file system. Linux has two versions of that file system, cgroup v1 and cgroup
 //! v2, and one machine may use both.
 
+use crate::proc_files::{self, MountInfo};
 use std::path::{Path, PathBuf};
 
 /// Bytes of memory that this process may use; none if the system does not say.
@@ -41,7 +42,7 @@ fn memory_below(root: &Path) -> Option<u64> {
 fn read_below(root: &Path, path: impl AsRef<Path>) -> String {
     let path = path.as_ref();
     let relative = path.strip_prefix("/").unwrap_or(path);
-    std::fs::read_to_string(root.join(relative)).unwrap_or_default()
+    proc_files::read_table(root.join(relative))
 }
 
 /// The number in the first line of `text` that begins with `name`.
@@ -53,75 +54,36 @@ fn number_after(text: &str, name: &str) -> Option<u64> {
 /// PURE. The folders of all control groups that limit the memory of a process: its own groups, and the enclosing ones.
 /// The arguments are the contents of the process's files `cgroup` and `mountinfo` in `/proc`.
 fn memory_groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
+    let mounts: Vec<MountInfo> = proc_files::mounts(mountinfo).collect();
+
     let mut folders = Vec::new();
-    for line in cgroup.lines() {
-        // A line is `ID:CONTROLLERS:GROUP`. In cgroup v2 the list of controllers is empty.
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
-        let version = match controllers {
-            "" => CgroupVersion::V2,
-            list if lists_memory(list) => CgroupVersion::V1,
-            _ => continue,
+    for group in proc_files::control_groups(cgroup) {
+        let is_v2 = group.controllers.is_empty();
+        let is_v1_for_memory = group.controllers.split(',').any(|name| name == "memory");
+        let holds_group = |mount: &&MountInfo| match mount.fs_type.as_str() {
+            "cgroup2" => is_v2,
+            "cgroup" => is_v1_for_memory && mount.super_options.contains_key("memory"),
+            _ => false,
         };
 
-        for mount in mountinfo.lines().filter_map(MemoryMount::parse) {
-            if mount.version == version {
-                folders.extend(mount.folders_enclosing(group));
-            }
+        for mount in mounts.iter().filter(holds_group) {
+            folders.extend(folders_enclosing(group.path, mount));
         }
     }
     folders
 }
 
-/// Whether a comma-separated list contains the controller `memory`.
-fn lists_memory(list: &str) -> bool {
-    list.split(',').any(|name| name == "memory")
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum CgroupVersion {
-    V1,
-    V2,
-}
-
-/// A mounted cgroup file system that can hold memory limits.
-struct MemoryMount<'a> {
-    version: CgroupVersion,
-    /// The path of the group that appears at the mount point.
-    top_group: &'a str,
-    mount_point: &'a str,
-}
-
-impl<'a> MemoryMount<'a> {
-    /// Reads a line of `mountinfo`. Returns `None` for any other kind of mount.
-    fn parse(line: &'a str) -> Option<Self> {
-        // A line is `ID PARENT DEVICE ROOT MOUNT_POINT ... - TYPE SOURCE OPTIONS`.
-        let (mount, file_system) = line.split_once(" - ")?;
-        let mount: Vec<&str> = mount.split(' ').collect();
-        let file_system: Vec<&str> = file_system.split(' ').collect();
-        let &[_, _, _, top_group, mount_point, ..] = mount.as_slice() else { return None };
-        let &[file_system_type, _, options] = file_system.as_slice() else { return None };
-
-        let version = match file_system_type {
-            "cgroup2" => CgroupVersion::V2,
-            "cgroup" if lists_memory(options) => CgroupVersion::V1,
-            _ => return None,
-        };
-        Some(MemoryMount { version, top_group, mount_point })
-    }
-
-    /// The folder of `group`, and the folders of its enclosing groups up to the mount point.
-    fn folders_enclosing(&self, group: &str) -> Vec<PathBuf> {
-        // In a container, the group's path may lie outside of the mounted groups. The mount point itself is then the
-        // process's group.
-        let relative = match Path::new(group).strip_prefix(self.top_group) {
-            Ok(relative) if !relative.starts_with("..") => relative,
-            _ => Path::new(""),
-        };
-        let group_folder = Path::new(self.mount_point).join(relative);
-        let folders = group_folder.ancestors().take_while(|folder| folder.starts_with(self.mount_point));
-        folders.map(Path::to_owned).collect()
-    }
+/// The folder of `group` in a mounted cgroup file system, and the folders of its enclosing groups up to the mount point.
+fn folders_enclosing(group: &str, mount: &MountInfo) -> Vec<PathBuf> {
+    // In a container, the group's path may lie outside of the mounted groups. The mount point itself is then the
+    // process's group.
+    let relative = match Path::new(group).strip_prefix(&mount.root) {
+        Ok(relative) if !relative.starts_with("..") => relative,
+        _ => Path::new(""),
+    };
+    let group_folder = mount.mount_point.join(relative);
+    let folders = group_folder.ancestors().take_while(|folder| folder.starts_with(&mount.mount_point));
+    folders.map(Path::to_owned).collect()
 }
 
 /// This machine's host name.
@@ -231,6 +193,17 @@ mod tests {
         ];
         assert_eq!(allowed(&files[..4]), Some(512));
         assert_eq!(allowed(&files), Some(256), "a group that can't be seen has less");
+    }
+
+    #[test]
+    fn a_mount_point_may_have_a_space() {
+        let files = [
+            MEMINFO,
+            ("proc/self/cgroup", "0::/\n"),
+            ("proc/self/mountinfo", "26 22 0:23 / /my\\040groups rw - cgroup2 cgroup2 rw\n"),
+            ("my groups/memory.max", "419430400\n"),
+        ];
+        assert_eq!(allowed(&files), Some(400));
     }
 
     #[test]

@@ -80,10 +80,8 @@ impl StopMark {
 
 /// Whether the host has not booted since that time. False if its uptime is unknown.
 fn is_of_this_boot(time: SystemTime) -> bool {
-    let uptime = std::fs::read_to_string("/proc/uptime").unwrap_or_default();
-    let uptime_seconds = uptime.split(' ').next().and_then(|seconds| seconds.parse::<f64>().ok());
     let age = time.elapsed().unwrap_or_default();
-    uptime_seconds.is_some_and(|seconds| age.as_secs_f64() < seconds)
+    crate::proc_files::uptime().is_some_and(|uptime| age < uptime)
 }
 
 /// The id of the host's current boot. It is empty if the system has none, so that all boots count as the same one.

@@ -213,12 +213,9 @@ fn may_be_same_program(called: &Path, exe: &Path) -> bool {
 
 /// PURE. The control group into which systemd has put a process. `cgroup` is the content of `/proc/PID/cgroup`.
 fn systemd_path(cgroup: &str) -> &str {
-    // Each line is `id:controllers:path`. systemd's line has no controllers in cgroup v2, and `name=systemd` in v1.
-    let paths = cgroup.lines().filter_map(|line| {
-        let (_, rest) = line.split_once(':')?;
-        let (controllers, path) = rest.split_once(':')?;
-        matches!(controllers, "" | "name=systemd").then_some(path)
-    });
+    // systemd's line has no controllers in cgroup v2, and `name=systemd` in v1.
+    let groups = program::proc_files::control_groups(cgroup);
+    let paths = groups.filter(|group| matches!(group.controllers, "" | "name=systemd")).map(|group| group.path);
     // A host may have both lines. The longer path is the more specific one.
     paths.max_by_key(|path| path.len()).unwrap_or_default()
 }

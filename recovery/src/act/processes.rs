@@ -82,7 +82,7 @@ pub fn has_open(pid: i32, file: &Metadata) -> bool {
 /// Whether any thread of the process is alive. `/proc` shows the state of the first thread only, and a process keeps its
 /// locks until its last thread has ended.
 fn is_alive(process: &Process) -> bool {
-    process.stat().is_ok_and(|stat| !matches!(stat.state, 'Z' | 'X' | 'x') || stat.num_threads > 1)
+    process.stat().is_ok_and(|stat| !program::proc_files::has_ended(&stat))
 }
 
 /// Why the process counts as the node's, if it does. `data_dirs_by_config` caches the data directory of each config file.

@@ -9,7 +9,6 @@ use super::identity::Identity;
 use super::launch::Launch;
 use api::last_words::Exit;
 use jiff::{SignedDuration, Timestamp};
-use procfs::Current;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -279,7 +278,7 @@ pub(super) fn output_within(command: &mut Command, limit: Duration) -> std::io::
 
 /// The time that systemd gives as microseconds after the boot.
 fn time_after_boot(at_us: i64) -> Option<Timestamp> {
-    let up_us = (procfs::Uptime::current().ok()?.uptime * 1e6) as i64;
+    let up_us = program::proc_files::uptime()?.as_micros() as i64;
     Some(Timestamp::now() - SignedDuration::from_micros(up_us.saturating_sub(at_us).max(0)))
 }
 

@@ -109,11 +109,8 @@ impl Processor {
 
 /// User and system time of a process, all its threads together.
 fn seconds_of(pid: &str) -> f64 {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let Some(end) = text.rfind(')') else { return 0.0 };
-    let fields: Vec<f64> =
-        text[end + 1..].split_whitespace().skip(11).take(2).filter_map(|f| f.parse().ok()).collect();
-    fields.iter().sum::<f64>() / rustix::param::clock_ticks_per_second() as f64
+    let ticks = program::proc_files::stat(pid).map_or(0, |stat| stat.utime + stat.stime);
+    ticks as f64 / rustix::param::clock_ticks_per_second() as f64
 }
 
 /// Bytes of memory that a process holds, shared libraries included.

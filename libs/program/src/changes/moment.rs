@@ -1,5 +1,6 @@
 //! A point in time on one host, which survives both a restart of the program and a step of the clock.
 
+use crate::proc_files::uptime;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::LazyLock;
@@ -46,10 +47,4 @@ impl Moment {
     pub(super) fn earlier_by(&self, age: Duration) -> Timestamp {
         self.at.checked_sub(age).unwrap_or(self.at)
     }
-}
-
-fn uptime() -> Option<Duration> {
-    let text = std::fs::read_to_string("/proc/uptime").ok()?;
-    let seconds = text.split_whitespace().next()?.parse().ok()?;
-    Duration::try_from_secs_f64(seconds).ok()
 }

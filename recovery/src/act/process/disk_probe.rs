@@ -67,15 +67,15 @@ fn is_read_only_for_all(folder: &Path) -> bool {
 
     let Ok(found) = folder.metadata() else { return false };
     let device = format!("{}:{}", rustix::fs::major(found.dev()), rustix::fs::minor(found.dev()));
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = program::proc_files::read_table("/proc/self/mountinfo");
     lists_as_read_only(&mounts, &device)
 }
 
-/// Whether `mountinfo` lists the device's file system as read-only. The last field of a line has the file system's options.
+/// Whether `mountinfo` lists the device's file system as read-only.
 fn lists_as_read_only(mountinfo: &str, device: &str) -> bool {
-    let lines = mountinfo.lines().filter(|line| line.split(' ').nth(2) == Some(device));
-    let mut options = lines.filter_map(|line| line.rsplit(' ').next()).flat_map(|options| options.split(','));
-    options.any(|option| matches!(option, "ro" | "emergency_ro"))
+    let mounts = program::proc_files::mounts(mountinfo).filter(|mount| mount.majmin == device);
+    let mut options = mounts.flat_map(|mount| mount.super_options.into_keys());
+    options.any(|option| matches!(option.as_str(), "ro" | "emergency_ro"))
 }
 
 #[cfg(test)]

@@ -141,9 +141,9 @@ pub(super) fn exit_of(status: ExitStatus) -> Exit {
 /// returns the counter of the whole host.
 fn oom_counter(pid: i32) -> PathBuf {
     let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-    let counters = groups.lines().filter_map(|line| match line.split_once(':')?.1.split_once(':')? {
-        ("", group) => Some(format!("/sys/fs/cgroup{group}/memory.events")),
-        ("memory", group) => Some(format!("/sys/fs/cgroup/memory{group}/memory.oom_control")),
+    let counters = program::proc_files::control_groups(&groups).filter_map(|group| match group.controllers {
+        "" => Some(format!("/sys/fs/cgroup{}/memory.events", group.path)),
+        "memory" => Some(format!("/sys/fs/cgroup/memory{}/memory.oom_control", group.path)),
         _ => None,
     });
     counters.map(PathBuf::from).find(|file| file.exists()).unwrap_or_else(|| "/proc/vmstat".into())
