@@ -42,7 +42,9 @@ pub async fn wait_for_files(config: &Config) {
     client::files::wait_for(config.needed_files()).await;
 
     let unmounted = Reason::WaitingForVolume.about("");
-    while let Some(point) = awaited_mount(&config.data_dir, &read_table("/etc/fstab"), &read_table("/proc/self/mounts")) {
+    while let Some(point) =
+        awaited_mount(&config.data_dir, &read_table("/etc/fstab"), &read_table("/proc/self/mounts"))
+    {
         let mount = format!("sudo mount {}", program::shell_word(&point.to_string_lossy()));
         let point = point.display();
         let folder = config.data_dir.display();

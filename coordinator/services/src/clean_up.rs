@@ -93,8 +93,8 @@ impl CleanUp {
         };
         steps.push(match snapshot {
             Ok(name) => {
-                let before = mebibytes(log_bytes_before);
-                let after = mebibytes(self.bytes_under(&["raft"]).await);
+                let before = program::units::bytes(log_bytes_before);
+                let after = program::units::bytes(self.bytes_under(&["raft"]).await);
                 format!("took a snapshot at index {}; the log went from {before} to {after}", name.index)
             }
             Err(why) => format!("no snapshot: {why}"),
@@ -147,7 +147,7 @@ impl CleanUp {
             if freed_bytes > 0 {
                 steps.push(format!(
                     "emptied the cache of project files, which freed {}",
-                    mebibytes(freed_bytes)
+                    program::units::bytes(freed_bytes)
                 ));
             }
         }
@@ -209,7 +209,7 @@ impl CleanUp {
 
         steps.push(match self.checkpoint_and_compact(operation) {
             Ok(0) => "checkpointed the database and dropped its caches".into(),
-            Ok(freed) => format!("compacted the database, which freed {}", mebibytes(freed)),
+            Ok(freed) => format!("compacted the database, which freed {}", program::units::bytes(freed)),
             Err(why) => why,
         });
         steps
@@ -226,14 +226,11 @@ impl CleanUp {
             return Ok(0);
         }
         let reserve_bytes = CapacityLimits::of(&self.live.config()).reserve_bytes;
-        let progress =
-            |bytes| operation.set_detail(format!("compacting the database: copied {}", mebibytes(bytes)));
+        let progress = |bytes| {
+            operation.set_detail(format!("compacting the database: copied {}", program::units::bytes(bytes)))
+        };
         self.store.compact(reserve_bytes, COMPACTION_LIMIT, progress).map_err(|error| error.to_string())
     }
-}
-
-fn mebibytes(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
 /// Deletes the node's rotated log files (`LOG.1`, `LOG.2`, ...) that are on the same file system as `folder`.

@@ -891,8 +891,8 @@ mod tests {
         assert_eq!(
             Vec::from_iter(shown),
             [
-                ["process crash on a, c, for 0.0s  [crashed-a+c]", "  needs an operator: paused"],
-                ["process crash on b, for 0.0s  [plan-b]", "  needs an operator: paused"],
+                ["process crash on a, c, for 0 s  [crashed-a+c]", "  needs an operator: paused"],
+                ["process crash on b, for 0 s  [plan-b]", "  needs an operator: paused"],
             ]
         );
     }

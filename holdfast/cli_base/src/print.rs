@@ -178,11 +178,17 @@ pub fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".into(), |v| v.to_string())
 }
 
-/// Formats a duration for people: `3d 4h`, `1h 2m`, `3m 4s` or `5.6s`.
+/// Formats a duration for people.
 pub fn duration(duration: Duration) -> String {
-    let seconds = duration.as_secs();
+    program::units::Span::from(duration).to_string()
+}
+
+/// Formats the time in the line that ends a run, as in `12 passed in 3.3s`. Scripts read that line, so its form is fixed.
+/// Every other message uses [`program::units::Span`].
+pub fn result_time(took: Duration) -> String {
+    let seconds = took.as_secs();
     match seconds {
-        0..60 => format!("{:.1}s", duration.as_secs_f64()),
+        0..60 => format!("{:.1}s", took.as_secs_f64()),
         60..3600 => format!("{}m {}s", seconds / 60, seconds % 60),
         3600..172_800 => format!("{}h {}m", seconds / 3600, seconds % 3600 / 60),
         _ => format!("{}d {}h", seconds / 86_400, seconds % 86_400 / 3600),
@@ -257,9 +263,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_read_well() {
+    fn the_time_of_a_result_keeps_the_form_that_scripts_read() {
         for (ms, text) in [(5_600, "5.6s"), (184_000, "3m 4s"), (3_725_000, "1h 2m")] {
-            assert_eq!(duration(Duration::from_millis(ms)), text);
+            assert_eq!(result_time(Duration::from_millis(ms)), text);
         }
     }
 

@@ -112,7 +112,8 @@ pub fn coordinators_with_config(name: &str, config: &Path) -> Vec<ProcessRef> {
 /// user.
 pub fn listener_on(port: u16) -> Option<String> {
     let mut sockets = [procfs::net::tcp(), procfs::net::tcp6()].into_iter().flatten().flatten();
-    let inode = sockets.find(|socket| socket.state == TcpState::Listen && socket.local_address.port() == port)?.inode;
+    let inode =
+        sockets.find(|socket| socket.state == TcpState::Listen && socket.local_address.port() == port)?.inode;
 
     let wanted = PathBuf::from(format!("socket:[{inode}]"));
     let pid = pids().into_iter().find(|pid| {

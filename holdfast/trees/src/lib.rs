@@ -96,11 +96,4 @@ fn create_cache_folder(folder: &Path) -> std::io::Result<()> {
     std::fs::write(folder.join(CACHE_TAG), "Signature: 8a477f597d28d172789f06886806bc55\n")
 }
 
-/// Formats a number of bytes for people: `512 B`, `3.4 MiB`.
-pub fn size(bytes: u64) -> String {
-    let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
-    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
-        Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64),
-        None => format!("{bytes} B"),
-    }
-}
+pub use program::units::bytes as size;

@@ -30,6 +30,7 @@ pub mod shell;
 pub mod stop_mark;
 pub mod systemd;
 pub mod text;
+pub mod units;
 mod url;
 
 pub use shell::shell_word;

@@ -92,7 +92,8 @@ mod tests {
 
     /// Parses the `stat` of a process whose parent is 3, whose group is 5, and which started at tick 991.
     fn stat_of(name: &[u8], state: char, threads: u32) -> Stat {
-        let fields = format!(") {state} 3 5 7 0 -1 4 0 0 0 0 1 2 3 4 20 0 {threads} 0 991{}\n", " 0".repeat(30));
+        let fields =
+            format!(") {state} 3 5 7 0 -1 4 0 0 0 0 1 2 3 4 20 0 {threads} 0 991{}\n", " 0".repeat(30));
         let line = [b"7 (".as_slice(), name, fields.as_bytes()].concat();
         Stat::from_read(line.as_slice()).unwrap()
     }
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn the_path_of_a_control_group_may_have_colons() {
-        let found: Vec<_> = control_groups("5:cpu,memory:/a:b\n\n0::/\n").map(|it| (it.controllers, it.path)).collect();
+        let found: Vec<_> =
+            control_groups("5:cpu,memory:/a:b\n\n0::/\n").map(|it| (it.controllers, it.path)).collect();
         assert_eq!(found, [("cpu,memory", "/a:b"), ("", "/")]);
     }
 

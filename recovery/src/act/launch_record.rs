@@ -215,7 +215,8 @@ fn may_be_same_program(called: &Path, exe: &Path) -> bool {
 fn systemd_path(cgroup: &str) -> &str {
     // systemd's line has no controllers in cgroup v2, and `name=systemd` in v1.
     let groups = program::proc_files::control_groups(cgroup);
-    let paths = groups.filter(|group| matches!(group.controllers, "" | "name=systemd")).map(|group| group.path);
+    let paths =
+        groups.filter(|group| matches!(group.controllers, "" | "name=systemd")).map(|group| group.path);
     // A host may have both lines. The longer path is the more specific one.
     paths.max_by_key(|path| path.len()).unwrap_or_default()
 }

@@ -270,11 +270,11 @@ async fn a_jump_of_all_clocks_outlasts_a_restart_until_an_operator_confirms_it()
 
     (0..3).for_each(|index| set_clock(&cluster, index, YEAR_SECONDS));
     let report = format!("curl -s {}", cluster.place(0).url("/api/report"));
-    operator.sees(&report, &["the clock has jumped 365 days ahead"]).await;
+    operator.sees(&report, &["the clock has jumped 365d ahead"]).await;
 
     restart_with_clock(&mut cluster, YEAR_SECONDS).await;
     finish(&cluster, "ahead").await;
-    operator.sees(&report, &["the clock has jumped 365 days ahead"]).await;
+    operator.sees(&report, &["the clock has jumped 365d ahead"]).await;
     assert!(keeps_old_task(&cluster, false).await);
 
     let clean_up = format!("holdfast node clean-up {}", cluster.place(0).address());
@@ -310,7 +310,7 @@ async fn after_a_jump_a_sole_node_keeps_its_history_until_an_operator_cleans_up(
         restart_with_clock(&mut cluster, YEAR_SECONDS).await;
         finish(&cluster, task).await;
         assert!(keeps_old_task(&cluster, false).await, "a daemon confirms nothing");
-        operator.sees("holdfast doctor", &["the clock has jumped 365 days ahead", &clean_up]).await;
+        operator.sees("holdfast doctor", &["the clock has jumped 365d ahead", &clean_up]).await;
     }
 
     operator.run(&format!("{clean_up} --distrust-clock")).await.exits(0).says(&["kept history"]);

@@ -111,7 +111,7 @@ fn a_clock_that_is_off_is_named_with_its_direction() {
         });
 
         let account = diagnose(&view, findings).remove(0).account;
-        assert_eq!(account.title, format!("node-2's clock is 3 hours {direction} the others"));
+        assert_eq!(account.title, format!("node-2's clock is 3h {direction} the others"));
     }
 }
 

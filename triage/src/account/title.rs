@@ -2,7 +2,7 @@
 //!
 //! Each cause has a default title, [`Cause::headline`]. For the causes here, the evidence allows a more exact one.
 
-use super::words::{capitalized, duration, time_of_day};
+use super::words::{capitalized, time_of_day};
 use crate::detectors::clock_offset;
 use crate::detectors::finding::{Finding, StatedCondition};
 use crate::diagnosis::cause::Cause;
@@ -84,11 +84,14 @@ fn clock_title(finding: &Finding, view: &ClusterView) -> String {
         && let Some(ahead_ms) = clock_offset::ahead_of_others_ms(view, node)
     {
         let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
-        return format!("{node}'s clock is {} {direction} the others", duration(ahead_ms.unsigned_abs()));
+        return format!(
+            "{node}'s clock is {} {direction} the others",
+            clock_offset::rounded(ahead_ms.unsigned_abs())
+        );
     }
 
     match clock_offset::widest_ms(view) {
-        Some(widest_ms) => format!("The nodes' clocks differ by up to {}", duration(widest_ms)),
+        Some(widest_ms) => format!("The nodes' clocks differ by up to {}", clock_offset::rounded(widest_ms)),
         None => "The nodes' clocks differ".to_owned(),
     }
 }

@@ -8,9 +8,9 @@
 //! names a node only if that node's clock was seen to jump by about the same amount.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::account::words::duration;
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
+use crate::evidence::report::Span;
 use std::collections::BTreeMap;
 
 /// The most pairs that the evidence lists.
@@ -150,9 +150,16 @@ fn describe(pair: &Pair<'_>, limits: &Limits) -> String {
     let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
     format!(
         "the clock of {b} is {} {direction} that of {a} (the limit is {})",
-        duration(offset_ms.unsigned_abs()),
-        duration(limits.clock_offset_ms)
+        rounded(offset_ms.unsigned_abs()),
+        Span::from_millis(limits.clock_offset_ms)
     )
+}
+
+/// An offset for a message. A large one is rounded to the minute, so that an error of measurement does not turn `3h` into
+/// `2h 59m` from one round to the next.
+pub(crate) fn rounded(offset_ms: u64) -> Span {
+    let minutes = offset_ms as f64 / 60_000.0;
+    if minutes < 10.0 { Span::from_millis(offset_ms) } else { Span(minutes.round() * 60.0) }
 }
 
 /// By how much a node's clock is ahead of the nearest other one; negative if it is behind.

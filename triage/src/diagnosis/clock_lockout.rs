@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_node_that_rejects_certificates_by_a_wrong_clock_is_one_incident() {
-        for (hours, title) in [(-72, "3 days behind"), (72, "3 days ahead of")] {
+        for (hours, title) in [(-72, "3d behind"), (72, "3d ahead of")] {
             let incidents = after(|answers| {
                 reject_peers(answers);
                 answers.report(3).now += SignedDuration::from_hours(hours);

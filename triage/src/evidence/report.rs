@@ -13,7 +13,8 @@ use api::witness::Witness;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::fmt;
+
+pub use program::units::{Span, bytes};
 
 /// The most members, peers or learners a report may name and still be believed.
 const MAX_MEMBERS: usize = 64;
@@ -332,51 +333,9 @@ pub fn seconds_between(earlier: Timestamp, later: Timestamp) -> f64 {
     later.duration_since(earlier).as_secs_f64().max(0.0)
 }
 
-/// A number of seconds as people say it: `40 ms`, `1.4 s`, `12 s`, `1m 33s`, `12m`, `2h 5m`, `3d 4h`.
-#[derive(Debug, Clone, Copy)]
-pub struct Span(pub f64);
-
-impl fmt::Display for Span {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0.max(0.0);
-        let whole = seconds as u64;
-        match whole {
-            0 if seconds > 0.0 && seconds < 0.95 => write!(f, "{:.0} ms", (seconds * 1e3).ceil()),
-            0..=9 if seconds.fract() >= 0.05 => write!(f, "{seconds:.1} s"),
-            0..=59 => write!(f, "{whole} s"),
-            60..=599 if !whole.is_multiple_of(60) => write!(f, "{}m {}s", whole / 60, whole % 60),
-            60..=3_599 => write!(f, "{}m", whole / 60),
-            3_600..=86_399 => write!(f, "{}h {}m", whole / 3_600, whole % 3_600 / 60),
-            _ => write!(f, "{}d {}h", whole / 86_400, whole % 86_400 / 3_600),
-        }
-    }
-}
-
-/// Formats a size for people, such as `4.2 MiB`.
-pub fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
-    if count < 1_024 {
-        return format!("{count} B");
-    }
-    let mut value = count as f64 / 1_024.0;
-    let mut unit = 0;
-    while value >= 1_023.95 && unit + 1 < UNITS.len() {
-        value /= 1_024.0;
-        unit += 1;
-    }
-    format!("{value:.1} {}", UNITS[unit])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_and_times_read_well() {
-        assert_eq!([0, 1_024, 1_048_575, 5 << 30].map(bytes), ["0 B", "1.0 KiB", "1.0 MiB", "5.0 GiB"]);
-        let spans = [0.0, 0.42, 3.0, 119.0, 600.0, 7_500.0, 200_000.0].map(|s| Span(s).to_string());
-        assert_eq!(spans, ["0 s", "420 ms", "3 s", "1m 59s", "10m", "2h 5m", "2d 7h"]);
-    }
 
     #[test]
     fn a_long_or_broken_text_becomes_one_short_line() {

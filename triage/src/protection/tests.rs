@@ -95,7 +95,7 @@ fn age_backups(answers: &mut Answers) {
 
 #[test]
 fn a_complete_site_is_protected_and_says_what_runs_out_next() {
-    assert!(told(|_| {}).is([Yes; 5], &[], "(in 90d 0h)").is_protected);
+    assert!(told(|_| {}).is([Yes; 5], &[], "(in 90d)").is_protected);
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn an_old_backup_and_an_expiring_token_are_incidents_that_outlast_a_silent_witne
         check(answers, 3, Expiry).at = Some(reports::after(DAY_SECONDS));
     };
     let (before, incidents) = (watch.after(10, worn), ["restore at risk", "credential expires soon"]);
-    before.is([Yes, Yes, No, No, Yes], &incidents, "(in 1d 0h). Issue a new token.");
+    before.is([Yes, Yes, No, No, Yes], &incidents, "(in 1d). Issue a new token.");
     let during = watch.after(20, |answers| {
         worn(answers);
         kill(answers, 3);

@@ -16,6 +16,7 @@ use api::history::HistoryState;
 use coordinator_core::machine::wall;
 use coordinator_store::{AgeLimit, Milestone, Retention};
 use program::condition::Reason;
+use program::units::Span;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -307,9 +308,8 @@ impl Integrity {
 }
 
 /// A jump in the nearest whole days, or in hours if it is short.
-fn roughly(jump_ms: i64) -> String {
-    if jump_ms < 2 * DAY_MS {
-        return format!("{} hours", jump_ms / HOUR_MS);
-    }
-    format!("{} days", (jump_ms + DAY_MS / 2) / DAY_MS)
+fn roughly(jump_ms: i64) -> Span {
+    let unit_ms = if jump_ms < 2 * DAY_MS { HOUR_MS } else { DAY_MS };
+    let rounded_ms = (jump_ms + unit_ms / 2) / unit_ms * unit_ms;
+    Span::from_millis(rounded_ms.unsigned_abs())
 }

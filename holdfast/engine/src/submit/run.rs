@@ -318,7 +318,7 @@ impl<'a> Run<'a> {
 
         let outcomes = counts.describe(stream.palette());
         let tasks = print::counted(counts.total as usize, "task");
-        let took = print::duration(took);
+        let took = print::result_time(took);
 
         let print_line = stream.writer();
         print_line(&format!("{outcomes} of {tasks} in {took} ({run_id})"));

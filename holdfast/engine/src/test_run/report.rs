@@ -820,7 +820,7 @@ impl Report {
             out(&format!("{} failed with: {message}", print::counted(count, "test")));
         }
 
-        out(&format!("{} in {}", self.tally().painted(self.result_palette), print::duration(took)));
+        out(&format!("{} in {}", self.tally().painted(self.result_palette), print::result_time(took)));
         for line in self.suspicions() {
             out(&print::visible(&line));
         }

@@ -30,7 +30,7 @@ pub struct RunHeader<'a> {
 pub fn markdown(report: &Report, header: &RunHeader<'_>) -> String {
     let tally = report.tally();
     let mark = if report.is_green() { "✅" } else { "❌" };
-    let mut text = format!("### {mark} {} in {}\n\n", tally.describe(), print::duration(header.took));
+    let mut text = format!("### {mark} {} in {}\n\n", tally.describe(), print::result_time(header.took));
 
     let run = match header.page {
         Some(page) => format!("[Run {}]({page})", header.number),

@@ -21,7 +21,7 @@ fn a_clock_that_is_off_names_its_node_where_the_others_agree() {
         (found.nodes.as_slice(), found.severity),
         (["node-3".to_owned()].as_slice(), Severity::Warning)
     );
-    assert!(found.evidence[0].contains("1 hour behind that of node-1 (the limit is 250 ms)"), "{found:?}");
+    assert!(found.evidence[0].contains("1h behind that of node-1 (the limit is 250 ms)"), "{found:?}");
     let (_, findings) = scene.round(|a| off(a, 230));
     assert_eq!(findings.len(), 1, "above the low-water mark");
     let (_, findings) = scene.round(|a| off(a, 10));

@@ -30,7 +30,7 @@ fn a_node_that_keeps_crashing_needs_an_operator() {
     assert_eq!(incident.account.title, "node-2 keeps crashing");
     assert_eq!(
         incident.finding.evidence,
-        ["node-2 has crashed or been killed 6 times in the last 3 minutes, most recently 20 seconds ago"]
+        ["node-2 has crashed or been killed 6 times in the last 3m, most recently 20 s ago"]
     );
     assert_eq!((incident.finding.severity, incident.needs_operator), (Severity::Warning, true));
 }
@@ -100,7 +100,7 @@ fn failing_tasks_and_starved_runs_page_nobody() {
         ),
         (
             json!({"starved_runs": starved}),
-            "run 7 (nightly) has had no worker for 2 minutes, while tasks with a higher priority were started",
+            "run 7 (nightly) has had no worker for 2m, while tasks with a higher priority were started",
         ),
     ] {
         let incident = only(incidents(json!({"trends": trends}), json!({})));
