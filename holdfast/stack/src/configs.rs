@@ -78,6 +78,23 @@ pub fn alertmanager(integrations: impl Fn(&str) -> Option<Value>) -> String {
     text
 }
 
+/// A config of Alertmanager without the integrations that a user has given to the shipped receivers for people.
+pub(crate) fn without_added_integrations(config: &str) -> String {
+    let mut text = String::new();
+    let mut is_for_people = false;
+    for line in config.lines() {
+        let is_below_name = line.starts_with("    ");
+        if !is_below_name && !line.trim().is_empty() && !line.trim_start().starts_with('#') {
+            let name = line.strip_prefix("  - name: ").unwrap_or_default();
+            is_for_people = ["people", "people-urgent", "dead-mans-switch"].contains(&name.trim());
+        }
+        if !(is_for_people && is_below_name) {
+            text.extend([line, "\n"]);
+        }
+    }
+    text
+}
+
 pub fn webhook_receiver(url: &str) -> Value {
     json!({"webhook_configs": [{"url": url}]})
 }

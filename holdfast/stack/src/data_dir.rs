@@ -2,7 +2,7 @@
 //!
 //! A start leaves a [`Record`] of its layout and processes in the folder. A folder with files but no record is not ours.
 
-use crate::Error;
+use crate::{Error, generated};
 use crate::layout::{Layout, MAX_NODES};
 use crate::process::ProcessRef;
 use crate::record::Record;
@@ -23,7 +23,7 @@ pub(crate) fn refuse_if_running(data: &Path) -> Result<(), Error> {
 
 /// Keeps other starts and drills away from the folder.
 #[derive(Debug)]
-pub(crate) struct FolderLock(File);
+pub struct FolderLock(File);
 
 impl Drop for FolderLock {
     fn drop(&mut self) {
@@ -52,7 +52,12 @@ pub(crate) fn prepare(layout: &Layout, keep: bool) -> Result<FolderLock, Error> 
     let lock = lock(data)?;
     refuse_if_running(data)?;
 
-    match Record::read(data)? {
+    let record = Record::read(data)?;
+    if record.as_ref().is_some_and(|record| !record.keeps_baselines) {
+        generated::forget_baselines(data)?;
+    }
+
+    match record {
         Some(Record { layout: Layout { nodes, .. }, .. }) if keep && nodes != layout.nodes => {
             return Err(Error::KeptDiffers { data: data.clone(), nodes });
         }
@@ -69,6 +74,15 @@ pub(crate) fn prepare(layout: &Layout, keep: bool) -> Result<FolderLock, Error> 
 fn delete_last_start(layout: &Layout) -> Result<(), Error> {
     say!("deleting the data of the last start in {}", layout.data.display());
     say!("no copy is kept, so only a backup can bring it back; other files in that folder stay");
+    if !layout.data.join(generated::BASELINES).exists() {
+        say!("any edits to its config files are deleted too");
+    }
+    for file in generated::edited_files(&layout.data) {
+        let copy = generated::save_copy(&layout.data, &file)?;
+        say!("your edited {} is now {}", file.display(), copy.display());
+    }
+
+    generated::forget_baselines(&layout.data)?;
     for path in files_of_last_start(layout) {
         let removed =
             if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
@@ -98,6 +112,7 @@ fn files_of_last_start(layout: &Layout) -> Vec<PathBuf> {
         .into_iter()
         .flat_map(|node| [node.data_dir, node.config])
         .chain(others)
+        .chain([layout.recovery_config()])
         .filter(|path| path.exists())
         .collect()
 }

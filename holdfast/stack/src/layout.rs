@@ -1,5 +1,6 @@
 //! The layout: folders, ports and config files of a cluster on this machine.
 
+use crate::generated::GeneratedFile;
 use crate::{Error, configs};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -50,10 +51,17 @@ impl NodePlace {
 
     /// Writes this node's config file. `peers` may include the node itself, which is left out of its own list of peers.
     pub fn write_config(&self, peers: &[NodePlace]) -> Result<(), Error> {
-        if let Some(folder) = self.log_file.parent() {
-            std::fs::create_dir_all(folder).map_err(Error::io(format!("create {}", folder.display())))?;
-        }
+        self.create_log_folder()?;
         write_json(&self.config, &self.config_json(peers))
+    }
+
+    pub(crate) fn create_log_folder(&self) -> Result<(), Error> {
+        let Some(folder) = self.log_file.parent() else { return Ok(()) };
+        std::fs::create_dir_all(folder).map_err(Error::io(format!("create {}", folder.display())))
+    }
+
+    pub(crate) fn config_file(&self, peers: &[NodePlace]) -> GeneratedFile {
+        GeneratedFile::json(self.config.clone(), &self.config_json(peers))
     }
 
     fn config_json(&self, all: &[NodePlace]) -> serde_json::Value {
@@ -178,10 +186,15 @@ impl Layout {
         ports
     }
 
-    /// Writes the recovery daemon's config, which lets the daemon restart each node with the program `coordinator`.
+    /// Writes the recovery daemon's config, whatever the file holds.
+    pub fn write_recovery_config(&self, coordinator: &Path, token_file: Option<&Path>) -> Result<(), Error> {
+        self.recovery_config_file(coordinator, token_file).overwrite()
+    }
+
+    /// The recovery daemon's config, which lets the daemon restart each node with the program `coordinator`.
     ///
     /// With a token file, its webhook accepts only callers that send that token.
-    pub fn write_recovery_config(&self, coordinator: &Path, token_file: Option<&Path>) -> Result<(), Error> {
+    pub(crate) fn recovery_config_file(&self, coordinator: &Path, token_file: Option<&Path>) -> GeneratedFile {
         let nodes: Vec<_> = self
             .node_places()
             .into_iter()
@@ -208,7 +221,7 @@ impl Layout {
             config["alerts"] = json!({"alertmanager_urls": [alertmanager], "labels": {"cluster": "holdfast"},
                 "cluster_view": self.monitor_url("")});
         }
-        write_json(&self.recovery_config(), &config)
+        GeneratedFile::json(self.recovery_config(), &config)
     }
 }
 

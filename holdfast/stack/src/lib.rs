@@ -23,6 +23,7 @@ mod data_dir;
 pub mod down;
 pub mod drill;
 pub mod error;
+mod generated;
 pub mod layout;
 pub mod load;
 pub mod observability;
@@ -34,5 +35,5 @@ pub mod registry;
 pub mod up;
 pub mod wait;
 
-pub use data_dir::deleted_by_fresh_start;
+pub use data_dir::{FolderLock, deleted_by_fresh_start};
 pub use error::Error;

@@ -9,6 +9,7 @@
 
 use crate::Error;
 use crate::configs::{self, RULES, TEMPLATE};
+use crate::generated::{self, GeneratedFile};
 use crate::layout::Layout;
 use std::path::{Path, PathBuf};
 
@@ -69,23 +70,41 @@ fn folder(layout: &Layout) -> PathBuf {
     layout.data.join("observability")
 }
 
-/// Writes everything that the two programs, and the recovery daemon, read.
+/// Writes everything that the two programs, and the recovery daemon, read. Edits to those files are lost.
 ///
 /// With a `pager`, alerts for people are sent to that local port, and the shipped intervals apply. Without one,
 /// alerts only show on Alertmanager's page, and targets are scraped every second, so that tests need not wait.
 pub fn write_files(layout: &Layout, recovery: bool, pager: Option<u16>) -> Result<(), Error> {
-    let folder = folder(layout);
-    let rules = folder.join("rules");
-    std::fs::create_dir_all(&rules).map_err(Error::io(format!("create {}", rules.display())))?;
-    for (name, text) in RULES {
-        write(&rules.join(name), text)?;
+    files(layout, recovery, pager)?.iter().try_for_each(GeneratedFile::overwrite)?;
+    create_token(layout)
+}
+
+/// Like [`write_files`] without a pager, but keeps the user's edits.
+pub(crate) fn update_files(layout: &Layout, recovery: bool) -> Result<(), Error> {
+    files(layout, recovery, None)?.iter().try_for_each(|file| file.update(&layout.data))?;
+    create_token(layout)
+}
+
+/// Whether the user has edited a file of Prometheus or Alertmanager.
+pub(crate) fn is_edited(layout: &Layout) -> bool {
+    generated::edited_files(&layout.data).iter().any(|file| file.starts_with(folder(layout)))
+}
+
+pub(crate) fn files(layout: &Layout, recovery: bool, pager: Option<u16>) -> Result<Vec<GeneratedFile>, Error> {
+    let file = |name: &str, text: String| GeneratedFile { path: folder(layout).join(name), text };
+
+    let mut files = Vec::from(RULES.map(|(name, text)| file(&format!("rules/{name}"), text.to_owned())));
+    files.push(file("holdfast.tmpl", TEMPLATE.to_owned()));
+    files.push(file("prometheus.yml", prometheus_config(layout, recovery, pager)?));
+    files.push(file("alertmanager.yml", alertmanager_config(layout, recovery, pager)));
+    Ok(files)
+}
+
+fn create_token(layout: &Layout) -> Result<(), Error> {
+    if token_file(layout).exists() {
+        return Ok(());
     }
-    if !token_file(layout).exists() {
-        write(&token_file(layout), &format!("{:032x}\n", rand::random::<u128>()))?;
-    }
-    write(&folder.join("holdfast.tmpl"), TEMPLATE)?;
-    write(&folder.join("prometheus.yml"), &prometheus_config(layout, recovery, pager)?)?;
-    write(&folder.join("alertmanager.yml"), &alertmanager_config(layout, recovery, pager))
+    write(&token_file(layout), &format!("{:032x}\n", rand::random::<u128>()))
 }
 
 /// Rewrites the rules and both configs by passing each file's text through `change`. Tests use this to shorten the waits.

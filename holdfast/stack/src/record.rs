@@ -24,6 +24,9 @@ pub struct Record {
     pub monitor: Option<ProcessRef>,
     /// The coordinators that `holdfast up` started. The recovery daemon may have started others since.
     pub coordinators: Vec<ProcessRef>,
+    /// False if an earlier release wrote the record. Such a release overwrites the configs, and keeps no baselines.
+    #[serde(default)]
+    pub keeps_baselines: bool,
 }
 
 impl Record {
@@ -37,6 +40,7 @@ impl Record {
             workers: Vec::new(),
             monitor: None,
             coordinators: Vec::new(),
+            keeps_baselines: true,
         }
     }
 
@@ -67,7 +71,11 @@ impl Record {
         // If the user has copied the data folder, the record still lists the processes and files of the original
         // folder. So keep only its layout, with the path of this folder.
         let is_original = record.layout.data.canonicalize().is_ok_and(|original| original == data);
-        Ok(Some(if is_original { record } else { Record::new(Layout { data, ..record.layout }) }))
+        if is_original {
+            return Ok(Some(record));
+        }
+        let keeps_baselines = record.keeps_baselines;
+        Ok(Some(Record { keeps_baselines, ..Record::new(Layout { data, ..record.layout }) }))
     }
 
     /// Writes the record atomically.

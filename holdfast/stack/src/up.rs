@@ -9,12 +9,13 @@
 mod missing_parts;
 
 use crate::binaries::Binaries;
-use crate::layout::{Layout, NodePlace, write_node_configs};
+use crate::layout::{Layout, NodePlace};
 use crate::observability::{self, Tools};
 use crate::process::{ChildProcess, Lifetime, ProcessRef, listener_on};
 use crate::prometheus::Prometheus;
 use crate::record::Record;
 use crate::{Error, data_dir, down, drill, registry, wait};
+use api::protection::{Answer, Safeguard};
 use api::upgrade::Upgrade;
 use api::worker::WorkerState;
 use client::Client;
@@ -22,6 +23,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+use triage::verdict::Verdict;
 
 /// How long the coordinators may take until they serve.
 const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -29,6 +31,8 @@ const READY_LIMIT: Duration = Duration::from_secs(60);
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 /// How long Prometheus may take until it has scraped and evaluated everything.
 const PROMETHEUS_LIMIT: Duration = Duration::from_secs(90);
+/// The pause between two requests for the monitor's verdict, which changes once a second.
+const VERDICT_PAUSE: Duration = Duration::from_millis(200);
 /// Tasks that each worker runs at once, at least.
 const MIN_SLOTS: usize = 2;
 /// Each worker is named after a letter of the alphabet.
@@ -242,7 +246,10 @@ impl RunningStack {
     async fn start_all(&mut self, options: &Options, programs: &Programs) -> Result<(), Error> {
         let layout = &options.layout;
         let nodes = layout.node_places();
-        write_node_configs(&nodes)?;
+        for node in &nodes {
+            node.create_log_folder()?;
+            node.config_file(&nodes).update(&layout.data)?;
+        }
         for node in &nodes {
             self.start_coordinator(node, programs)?;
         }
@@ -274,6 +281,9 @@ impl RunningStack {
         if options.observability {
             self.await_observability(options, &http).await?;
         }
+        if options.observability && options.recovery {
+            await_alert_path(layout, &http).await;
+        }
         Ok(())
     }
 
@@ -295,7 +305,7 @@ impl RunningStack {
         tools: &Tools,
         http: &reqwest::Client,
     ) -> Result<(), Error> {
-        observability::write_files(&options.layout, options.recovery, None)?;
+        observability::update_files(&options.layout, options.recovery)?;
         for launch in observability::starts(&options.layout, tools) {
             let log = options.layout.log_file(launch.name);
             let process = self.spawn_child(launch.name, &launch.program, &launch.arguments, &log)?;
@@ -312,13 +322,22 @@ impl RunningStack {
         say!("waiting for Prometheus to see every target and to have evaluated every rule");
         let wanted = observability::target_count(&options.layout, options.recovery);
         let what = "every target to be up and every rule to be evaluated";
-        let health = wait::until(what, PROMETHEUS_LIMIT, || async {
+
+        // The user's edits may add targets that are down, or remove some. That is no reason to stop the stack.
+        let is_edited = observability::is_edited(&options.layout);
+        let limit = if is_edited { ANSWER_LIMIT } else { PROMETHEUS_LIMIT };
+        let awaited = wait::until(what, limit, || async {
             let health = prometheus.health().await?;
-            let all_work = health.faults.is_empty() && health.targets_up == wanted && health.rules_ok > 0;
+            let all_work = health.faults.is_empty() && health.targets_up >= wanted && health.rules_ok > 0;
             if all_work { Ok(health) } else { Err(format!("{health:?}")) }
         })
-        .await?;
-        say!("{} targets up, {} rules loaded, none in error", health.targets_up, health.rules_ok);
+        .await;
+
+        match awaited {
+            Ok(health) => say!("{} targets up, {} rules loaded, none in error", health.targets_up, health.rules_ok),
+            Err(error) if is_edited => say!("warning: {error}"),
+            Err(error) => return Err(error),
+        }
         Ok(())
     }
 
@@ -354,7 +373,7 @@ impl RunningStack {
     fn start_recovery(&mut self, options: &Options, program: &Path, coordinator: &Path) -> Result<(), Error> {
         let layout = &options.layout;
         let token_file = options.observability.then(|| observability::token_file(layout));
-        layout.write_recovery_config(coordinator, token_file.as_deref())?;
+        layout.recovery_config_file(coordinator, token_file.as_deref()).update(&layout.data)?;
         let config = layout.recovery_config().display().to_string();
         let arguments = ["--config", &config, "--interval", "1", "--daemon"].map(str::to_owned);
         let log = layout.log_file("recovery");
@@ -504,6 +523,29 @@ fn worker_name(index: usize) -> String {
 /// Returns the letter of the worker with this index: `a` for 0, `b` for 1, and so on.
 fn zone_name(index: usize) -> char {
     char::from(b'a' + u8::try_from(index).unwrap_or(25).min(25))
+}
+
+/// Waits until the monitor knows that Alertmanager's alerts reach the daemon, or `holdfast status` would say that
+/// Alertmanager is not set up. The stack works without those alerts, so a failure is only a warning.
+async fn await_alert_path(layout: &Layout, http: &reqwest::Client) {
+    say!("waiting for Alertmanager to reach the recovery daemon");
+    let url = layout.monitor_url("/api/incidents");
+    let awaited = wait::until("Alertmanager's first alert", ANSWER_LIMIT, || async {
+        tokio::time::sleep(VERDICT_PAUSE).await;
+        let verdict: Verdict = wait::get(http, &url).await?;
+
+        let questions = verdict.protection.into_iter().flat_map(|protection| protection.questions);
+        let mut checks = Vec::from_iter(questions.flat_map(|question| question.checks));
+        checks.retain(|check| check.safeguard == Safeguard::Alertmanager);
+        if checks.iter().any(|check| check.answer == Answer::Yes) {
+            return Ok(());
+        }
+        Err(Vec::from_iter(checks.into_iter().map(|check| check.evidence)).join("; "))
+    });
+
+    if let Err(error) = awaited.await {
+        say!("warning: {error}; to find the broken link: {}", command_line("drill alertmanager", layout));
+    }
 }
 
 /// Says so if the stack runs on the data of an earlier release, and some features wait for that reason.

@@ -2,11 +2,11 @@
 //!
 //! The stack's *record*, a file in its data folder, says which processes were started.
 
-use super::{ANSWER_LIMIT, Options, Programs, READY_LIMIT, RunningStack, worker_name};
+use super::{ANSWER_LIMIT, Options, Programs, READY_LIMIT, RunningStack, await_alert_path, worker_name};
 use crate::binaries::Binaries;
 use crate::process::{ChildProcess, ProcessRef};
 use crate::record::Record;
-use crate::{Error, data_dir, observability, wait};
+use crate::{Error, data_dir, generated, observability, wait};
 use std::net::TcpListener;
 use std::path::PathBuf;
 
@@ -28,7 +28,11 @@ pub(super) async fn start(options: &Options, binaries: &Binaries) -> Result<bool
 
     // Read the record again under the lock, because another command may have changed it meanwhile.
     let _lock = data_dir::lock(&layout.data)?;
-    let Some(record) = Record::read(&layout.data)? else { return Ok(false) };
+    let Some(mut record) = Record::read(&layout.data)? else { return Ok(false) };
+    if !record.keeps_baselines {
+        generated::forget_baselines(&layout.data)?;
+        record.keeps_baselines = true;
+    }
 
     // The stack gets back all workers and tools that it had, even if this command does not ask for them.
     let options = Options {
@@ -74,11 +78,15 @@ impl RunningStack {
             awaited.push(Awaited { name: node.id.clone(), url, log_file: node.log_file.clone() });
         }
 
+        let mut has_started_alerting = false;
         if let Some(tools) = &programs.observability {
-            observability::write_files(layout, options.recovery, None)?;
-            for launch in
-                observability::starts(layout, tools).into_iter().filter(|launch| !is_running(launch.name))
-            {
+            let mut missing = Vec::from(observability::starts(layout, tools));
+            missing.retain(|launch| !is_running(launch.name));
+            has_started_alerting = !missing.is_empty();
+            if has_started_alerting {
+                observability::update_files(layout, options.recovery)?;
+            }
+            for launch in missing {
                 let log = layout.log_file(launch.name);
                 let process = self.spawn_child(launch.name, &launch.program, &launch.arguments, &log)?;
                 add_or_replace(&mut self.record.observability, process);
@@ -91,6 +99,7 @@ impl RunningStack {
             && is_missing("recovery", layout.recovery_port())
         {
             self.start_recovery(options, program, &programs.coordinator)?;
+            has_started_alerting |= options.observability;
             let url = layout.recovery_url("/api/plans");
             awaited.push(Awaited { name: "recovery".into(), url, log_file: layout.log_file("recovery") });
         }
@@ -108,6 +117,9 @@ impl RunningStack {
         for Awaited { name, url, log_file } in awaited {
             let answered = wait::until(&name, READY_LIMIT, || wait::answers(&http, &url)).await;
             answered.map_err(|error| error.with_tail(&log_file))?;
+        }
+        if has_started_alerting && options.recovery {
+            await_alert_path(layout, &http).await;
         }
         Ok(())
     }
