@@ -145,6 +145,8 @@ pub struct Driver {
     lease: Option<LeaseKeeper>,
     /// The drill that the nodes announced in the last round.
     drill: Option<api::drill::Drill>,
+    /// The value of the label `cluster` in this cluster's alerts, if the config names it.
+    cluster_label: Option<String>,
     /// Since when the audit can't be written.
     halted_since_ms: Option<u64>,
     /// By node, the pid whose exit wakes the loop, and the task that waits for that exit. `None` if exits are not
@@ -209,6 +211,7 @@ impl Driver {
             changed_limits: loaded.config.limits.changed(),
             lease,
             drill: None,
+            cluster_label: loaded.config.alerts.labels.get("cluster").cloned(),
             halted_since_ms: None,
             exits: None,
             traces: RepairTraces::default(),
@@ -420,6 +423,7 @@ impl Driver {
         // Decide.
         let generation = self.audit.history().generation.max(self.shared.published.read().generation) + 1;
         let (mut decision, report) = self.decide(&observation, generation);
+        self.publish_deferral();
         let has_new_incident_id = self.shared.published.read().lacks_an_id_of(&decision.plans);
 
         // Write the audit. If either write of this round has failed, the daemon is halted.
@@ -692,6 +696,7 @@ impl Driver {
 
         self.audit.write(record.clone())?;
         self.shared.metrics.count_record(&record);
+        self.note_drill_repair(&record);
         self.traces.log(&record, || log(&record));
         self.traces.add_record(&record, self.audit.history());
 

@@ -113,7 +113,7 @@ impl Api {
             .layer(from_fn_with_state(self.clone(), authorize))
             .layer(listener::compress::layer())
             .layer(axum::middleware::from_fn(listener::scrapes::note))
-            .layer(axum::middleware::from_fn(note_alertmanager))
+            .layer(from_fn_with_state(self.clone(), note_alertmanager))
             .with_state(self)
     }
 }
@@ -217,11 +217,12 @@ async fn authorize(State(api): State<Api>, mut request: Request, next: Next) -> 
 }
 
 /// Records the status of each response to Alertmanager, even if another middleware has refused the request.
-async fn note_alertmanager(request: Request, next: Next) -> Response {
+async fn note_alertmanager(State(api): State<Api>, request: Request, next: Next) -> Response {
     let is_alertmanager = listener::scrapes::is_from("Alertmanager/", request.headers());
     let response = next.run(request).await;
     if is_alertmanager {
         WATCHDOG.answered(response.status().as_u16(), Instant::now());
+        api.shared.alert_path.on_answer(response.status().as_u16());
     }
     response
 }
@@ -556,6 +557,9 @@ impl Api {
                 known.pop_front();
             }
             known.push_back(hash);
+            if alert.status == "firing" {
+                self.shared.alert_path.on_new_alert(&alert.labels);
+            }
             new_alerts = new_alerts.saturating_add(1);
         }
         new_alerts

@@ -19,6 +19,7 @@ mod known_daemons;
 pub use known_daemons::{Confirmations, KnownDaemons};
 
 use crate::act::alert_messages::Ending;
+use crate::act::alert_path::AlertPath;
 use crate::act::outbox::Alert;
 use crate::act::test_alert::TestAlert;
 use crate::audit::incident_history::IncidentHistory;
@@ -545,6 +546,7 @@ pub struct Shared {
     pub check_in_now: Notify,
     pub metrics: Metrics,
     pub test_alert: TestAlert,
+    pub alert_path: AlertPath,
 }
 
 impl Shared {
@@ -556,6 +558,7 @@ impl Shared {
             suspicion: Notify::new(),
             check_in_now: Notify::new(),
             test_alert: TestAlert::default(),
+            alert_path: AlertPath::default(),
             metrics,
         }
     }

@@ -56,7 +56,7 @@ pub enum Command {
     Down(local_stack::StackArgs),
     /// Cause a failure and watch the repair, or send a test alert.
     ///
-    /// Without NODE, the failure hits the leader of the stack that `up` started. Exit code 0: the drill passed. 1: it
+    /// Without NODE, the failure hits the stack that `up` started. Exit code 0: the drill passed. 1: it
     /// failed. 2: it could not be run, or a test alert could not be followed.
     Drill(drill::DrillCommand),
     /// Run the cluster's tasks on this host.

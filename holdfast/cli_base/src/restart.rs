@@ -53,7 +53,7 @@ pub async fn restart_member(
 }
 
 /// Asks the leader to hand over its leadership. Succeeds if a node other than `old_leader` leads afterwards.
-async fn transfer_leadership(client: &Client, old_leader: &str) -> Result<(), String> {
+pub async fn transfer_leadership(client: &Client, old_leader: &str) -> Result<(), String> {
     let client = client.with_deadline(REQUEST_LIMIT);
     let leadership: Leadership = client
         .post("/api/cluster/transfer", &Transfer::default(), Repeat::Never)

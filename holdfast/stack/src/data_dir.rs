@@ -2,10 +2,10 @@
 //!
 //! A start leaves a [`Record`] of its layout and processes in the folder. A folder with files but no record is not ours.
 
-use crate::{Error, generated};
 use crate::layout::{Layout, MAX_NODES};
 use crate::process::ProcessRef;
 use crate::record::Record;
+use crate::{Error, generated};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 

@@ -211,6 +211,19 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
     })
 }
 
+/// Returns the layout of the stack in `data`, and a lock that keeps other drills away from it. Fails unless the stack was
+/// started with Prometheus and Alertmanager. Whether they still work is for the drill to find out.
+pub fn reserve_observed_stack(data: &Path) -> Result<(Layout, data_dir::FolderLock), Error> {
+    let record = suitable_stack(data, Fault::Hang)?;
+    if record.observability.is_empty() {
+        return Err(Error::Setting(
+            "this drill needs Prometheus and Alertmanager; stop the stack and start it with --observability"
+                .into(),
+        ));
+    }
+    Ok((record.layout, data_dir::lock(data)?))
+}
+
 /// Returns the running process of `node`. Fails if it is not one of the stack's processes.
 fn process_of(record: &Record, node: &NodePlace) -> Result<ProcessRef, Error> {
     let process = record.running_coordinators().into_iter().find(|process| process.name == node.id);

@@ -101,14 +101,17 @@ impl GeneratedFile {
         // Without a baseline, an edit can't be told from an earlier release's text. Only receivers for people can.
         let baseline = match baseline {
             Some(baseline) => baseline.to_owned(),
-            None if self.name() == Path::new("alertmanager.yml") => configs::without_added_integrations(current),
+            None if self.name() == Path::new("alertmanager.yml") => {
+                configs::without_added_integrations(current)
+            }
             None => current.to_owned(),
         };
         Ok(merge::lines(&baseline, current, &self.text))
     }
 
     fn merge_json(&self, baseline: Option<&str>, current: &str) -> Result<Merged<String>, Error> {
-        let parse = |text: &str| serde_json::from_str::<serde_json::Map<String, Value>>(text).map(Value::Object);
+        let parse =
+            |text: &str| serde_json::from_str::<serde_json::Map<String, Value>>(text).map(Value::Object);
         let invalid = |error: serde_json::Error| {
             Error::Setting(format!(
                 "{} is not a JSON object: {error}; correct it, or delete it to get a new one",
@@ -117,7 +120,8 @@ impl GeneratedFile {
         };
         let edited = parse(current).map_err(invalid)?;
         let new = parse(&self.text).map_err(invalid)?;
-        let baseline = baseline.and_then(|text| parse(text).ok()).unwrap_or_else(|| guess_baseline(&edited, &new));
+        let baseline =
+            baseline.and_then(|text| parse(text).ok()).unwrap_or_else(|| guess_baseline(&edited, &new));
 
         let Merged { mut value, mut has_conflict } = merge::json(&baseline, &edited, &new);
         for key in PINNED_KEYS {
@@ -139,7 +143,8 @@ impl GeneratedFile {
 fn guess_baseline(current: &Value, new: &Value) -> Value {
     let mut baseline = new.clone();
     for pointer in DERIVED_VALUES {
-        let (section, key) = pointer[1..].split_once('/').map_or((None, &pointer[1..]), |(a, b)| (Some(a), b));
+        let (section, key) =
+            pointer[1..].split_once('/').map_or((None, &pointer[1..]), |(a, b)| (Some(a), b));
         let parent = match section {
             Some(section) if current.get(section).is_none() => {
                 baseline.as_object_mut().and_then(|keys| keys.remove(section));

@@ -194,7 +194,11 @@ impl Layout {
     /// The recovery daemon's config, which lets the daemon restart each node with the program `coordinator`.
     ///
     /// With a token file, its webhook accepts only callers that send that token.
-    pub(crate) fn recovery_config_file(&self, coordinator: &Path, token_file: Option<&Path>) -> GeneratedFile {
+    pub(crate) fn recovery_config_file(
+        &self,
+        coordinator: &Path,
+        token_file: Option<&Path>,
+    ) -> GeneratedFile {
         let nodes: Vec<_> = self
             .node_places()
             .into_iter()

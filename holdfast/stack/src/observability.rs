@@ -90,7 +90,11 @@ pub(crate) fn is_edited(layout: &Layout) -> bool {
     generated::edited_files(&layout.data).iter().any(|file| file.starts_with(folder(layout)))
 }
 
-pub(crate) fn files(layout: &Layout, recovery: bool, pager: Option<u16>) -> Result<Vec<GeneratedFile>, Error> {
+pub(crate) fn files(
+    layout: &Layout,
+    recovery: bool,
+    pager: Option<u16>,
+) -> Result<Vec<GeneratedFile>, Error> {
     let file = |name: &str, text: String| GeneratedFile { path: folder(layout).join(name), text };
 
     let mut files = Vec::from(RULES.map(|(name, text)| file(&format!("rules/{name}"), text.to_owned())));

@@ -334,7 +334,9 @@ impl RunningStack {
         .await;
 
         match awaited {
-            Ok(health) => say!("{} targets up, {} rules loaded, none in error", health.targets_up, health.rules_ok),
+            Ok(health) => {
+                say!("{} targets up, {} rules loaded, none in error", health.targets_up, health.rules_ok)
+            }
             Err(error) if is_edited => say!("warning: {error}"),
             Err(error) => return Err(error),
         }

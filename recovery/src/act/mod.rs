@@ -20,6 +20,7 @@
 
 pub mod admin;
 pub mod alert_messages;
+pub mod alert_path;
 pub mod alertmanager;
 pub mod alerts;
 pub mod backup;

@@ -70,6 +70,14 @@ impl TestAlert {
         state.receivers.push(receiver);
     }
 
+    /// The clients for the receivers that are Alertmanagers.
+    pub(crate) fn alertmanagers(&self) -> Vec<Arc<Endpoint>> {
+        let state = self.0.lock();
+        let is_alertmanager =
+            |receiver: &&Receiver| matches!(receiver.channel, AlertChannel::Alertmanager { .. });
+        state.receivers.iter().filter(is_alertmanager).map(|receiver| receiver.endpoint.clone()).collect()
+    }
+
     fn drill(&self) -> Option<Drill> {
         self.0.lock().drill.clone()
     }

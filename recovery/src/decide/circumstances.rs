@@ -174,7 +174,12 @@ impl Tracker {
     ///
     /// The `patient` stays in the list even if it is disputed. The quorum gate needs fewer other voters to take down a
     /// broken node than a working one. Leaving the patient out would make it count as broken on a mere suspicion.
-    fn dependable_voters(&self, round: &Round<'_>, incidents: &[Incident], patient: &str) -> Vec<String> {
+    pub(super) fn dependable_voters(
+        &self,
+        round: &Round<'_>,
+        incidents: &[Incident],
+        patient: &str,
+    ) -> Vec<String> {
         use FaultKind::{Deadlock, LogCorruption, StateDivergence};
         let is_undependable = |node: &String| {
             let named = |incident: &&Incident| incident.nodes.contains(node);

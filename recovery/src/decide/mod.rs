@@ -21,6 +21,7 @@
 
 mod circumstances;
 mod containment;
+pub mod deferral;
 mod disputed_nodes;
 mod endings;
 mod escalation;
@@ -351,6 +352,10 @@ pub struct Tracker {
     moves: leadership::MoveBudget,
     /// Records of outcomes that could not be written to the audit yet.
     unwritten: Vec<Record>,
+    /// Holds one repair back during a drill.
+    deferral: Option<deferral::Deferral>,
+    /// Whether an alert about the drill's node has arrived since the last round.
+    has_drill_alert: bool,
 }
 
 impl Tracker {
@@ -411,6 +416,7 @@ impl Tracker {
 
         let incidents = self.find_incidents(round, &mut decision);
         self.update_from(round.observation);
+        self.update_deferral(round, &incidents);
 
         let mut present_keys = BTreeSet::new();
         // A symptom of a repair under way gets no plan. It stays in `incidents`, because it shows which node may be wrong.
@@ -519,8 +525,8 @@ impl Tracker {
         let Some(tracked) = self.faults.get(&incident.key()).cloned() else { return };
 
         let input = self.plan_input(round, incident, incidents, &tracked);
-        let plan = plan(&tracked.id, incident, input, round.generation);
-        let policy_decision = match &plan.next {
+        let mut plan = plan(&tracked.id, incident, input, round.generation);
+        let mut policy_decision = match &plan.next {
             // The daemon leaves a node alone that was stopped on purpose. The gate only decides about an alert.
             Next::Operator(why) if matches!(incident.proof, Proof::Stopped { .. }) => PolicyDecision::Deny {
                 gate: gate_of_stop(round, incident, tracked.first_ms),
@@ -530,6 +536,14 @@ impl Tracker {
         };
 
         let status = record_fault(round, &plan, &tracked, decision);
+
+        if let Some(denial) = self.deferral().and_then(|deferral| deferral.denial(incident, &policy_decision))
+        {
+            // A plan without a step does not ask for the lease, which other daemons may need for their repairs.
+            plan.next = Next::Wait(String::new());
+            policy_decision = denial;
+        }
+
         match policy_decision {
             PolicyDecision::Allow => self.start_next_step(round, plan, &status, decision),
             PolicyDecision::Deny { gate, why } => {

@@ -1,14 +1,19 @@
-//! Marks drills in the audit. A drill changes no decision: its fault causes the same repairs and alerts as a real
-//! fault.
+//! The daemon's part in drills. A drill's fault causes the same repairs and alerts as a real fault, and is marked in the
+//! audit. Only the drill of Alertmanager changes a decision; see [`crate::decide::deferral`].
 
 use super::Driver;
 use crate::audit::record::{DAEMON, Phase, Record};
+use crate::decide::step::Outcome;
 use api::drill::Drill;
 use triage::ClusterView;
 
 impl Driver {
-    /// Records a drill that has begun, and starts or ends its test alert.
+    /// Records a drill that has begun, and starts or ends its test alert. Passes an awaited alert on to the tracker.
     pub(super) fn follow_drill(&mut self, cluster: &ClusterView) {
+        if self.shared.alert_path.take_alert() {
+            self.tracker.note_drill_alert();
+        }
+
         if cluster.drill() == self.drill.as_ref() || cluster.reporting().next().is_none() {
             return;
         }
@@ -23,6 +28,21 @@ impl Driver {
         };
         if let Err(error) = self.write(record) {
             program::passing!(error, %error, "the audit can't be written");
+        }
+    }
+
+    /// Tells the drill's command whether the repair waits for Alertmanager, and how far the alert has got.
+    pub(super) fn publish_deferral(&self) {
+        let alertmanagers = self.shared.test_alert.alertmanagers();
+        self.shared.alert_path.follow(self.tracker.deferral(), self.cluster_label.as_ref(), alertmanagers);
+    }
+
+    /// Tells the drill's command if this record reports the verified repair of its fault.
+    pub(super) fn note_drill_repair(&self, record: &Record) {
+        if let Some(id) = &record.drill
+            && record.outcome == Some(Outcome::Repaired)
+        {
+            self.shared.alert_path.on_repaired(id);
         }
     }
 

@@ -4,6 +4,7 @@ mod alerting;
 mod api_calls;
 mod containment;
 mod decisions;
+mod deferral;
 mod fake;
 mod gates;
 mod history;

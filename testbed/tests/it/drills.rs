@@ -128,8 +128,42 @@ fn a_test_alert_says_how_far_it_got() {
     });
 }
 
+#[test]
+fn the_drill_of_alertmanager_freezes_nothing_unless_a_daemon_takes_part() {
+    runtime().block_on(async {
+        let site = FullProduct::start(3, &["--no-recovery"]).await.unwrap();
+
+        let reasons = ["no running recovery daemon can restart node-2", "No failure was caused"];
+        says(&site, "drill alertmanager node-2 --yes", 1, &reasons);
+    });
+}
+
 mod slow {
     use super::*;
+
+    #[test]
+    fn a_repair_waits_for_alertmanager_and_a_silence_is_named() {
+        if !crate::incidents::tools_are_here() {
+            return;
+        }
+        runtime().block_on(async {
+            let site = FullProduct::start(3, &["--observability"]).await.unwrap();
+            let verdict: Value = wait::get(&wait::http(), &site.layout().monitor_url("/api/incidents")).await.unwrap();
+            let summary = verdict["protection"]["summary"].as_str().unwrap();
+            assert!(summary.contains("a receiver in Alertmanager"), "{summary}");
+
+            says(&site, "drill alertmanager node-2 --yes", 0, &["node-2 was repaired through Alertmanager"]);
+
+            let silence = json!({"matchers": [{"name": "alertname", "value": "HoldfastWakeUp", "isRegex": false}],
+                "startsAt": "2020-01-01T00:00:00Z", "endsAt": "2200-01-01T00:00:00Z", "createdBy": "ada",
+                "comment": "forgotten"});
+            let url = format!("{}/api/v2/silences", site.layout().alertmanager_url());
+            crate::patient_http().post(url).json(&silence).send().await.unwrap().error_for_status().unwrap();
+
+            let findings = ["FAILED   alertmanager  the silence", "passed   repair"];
+            says(&site, "drill alertmanager node-3 --yes", 1, &findings);
+        });
+    }
 
     #[test]
     fn a_test_alert_is_followed_through_alertmanager_and_a_hang_is_repaired() {

@@ -6,6 +6,7 @@ mod lab;
 mod offline;
 
 mod slow {
+    mod alert_path;
     mod bad_input;
     mod changes;
     mod first_apply;

@@ -39,6 +39,9 @@ pub(crate) async fn check_in(
 pub(crate) fn trouble(app: &App) -> Option<String> {
     trouble::first_sign(&app.node, app.health.vitals(), &app.admission, &app.probes, &app.sampler)
         .or_else(|| app.statements.trouble(app.node.node_id()))
-        // Only a drill that tests paging is reported. Daemons must notice any other drill as they would a real fault.
-        .or_else(|| app.drill.current().filter(api::drill::Drill::is_page).map(|drill| drill.to_string()))
+        .or_else(|| {
+            // Only a drill in which the daemons take part is reported. They must notice any other like a real fault.
+            let drill = app.drill.current().filter(|drill| drill.is_page() || drill.tests_alertmanager())?;
+            Some(drill.to_string())
+        })
 }

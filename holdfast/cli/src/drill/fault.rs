@@ -18,6 +18,7 @@ use api::report::FullReport;
 use cli_base::restart::{can_lose, has_caught_up};
 use cli_base::{CliError, print};
 use client::{Client, Repeat};
+use program::condition::Reason;
 use rustix::process::Signal;
 use serde::Serialize;
 use stack::drill::Fault;
@@ -75,17 +76,17 @@ impl Outcome<'_> {
 }
 
 /// What the drill has measured while it waited for the repair.
-struct Measurements {
+pub(super) struct Measurements {
     /// When a recovery daemon first reported on the node.
     detected_at: Option<Instant>,
     /// When a new process of the node had caught up, or why the drill stopped waiting for that.
-    repaired_at: Result<Instant, String>,
+    pub(super) repaired_at: Result<Instant, String>,
     /// The longest time between two acknowledged writes.
-    longest_write_gap: Duration,
+    pub(super) longest_write_gap: Duration,
 }
 
 /// The node in which the drill causes the fault.
-struct Target<'a> {
+pub(super) struct Target<'a> {
     cluster: &'a Cluster,
     fault: Fault,
     /// A client that calls only this node.
@@ -104,18 +105,15 @@ pub async fn run(
     is_confirmed: bool,
     limit: Duration,
 ) -> Result<u8, CliError> {
-    let Some(member) = cluster.nodes.iter().find(|member| member.id == node) else {
-        let known = Vec::from_iter(cluster.nodes.iter().map(|member| member.id.as_str())).join(", ");
-        return Err(refused(format!("{node} is not among the members that answer: {known}")));
-    };
-    let status_before: Status = member.client.get("/api/status").await.map_err(refused)?;
-    let local = LocalNode::find(&status_before).map_err(refused)?;
-    let target = Target { cluster, fault, client: &member.client, status_before, local };
+    let target = Target::find(cluster, fault, node).await?;
 
     // The checks come first, so that the operator is not asked to confirm a drill that would be refused.
     if !is_confirmed {
         target.check_preconditions().await.map_err(refused)?;
-        target.confirm(limit)?;
+        let is_leader = target.status_before.current_leader.as_deref() == Some(node);
+        let effect =
+            if is_leader { " It is the leader, so writes pause until another is elected." } else { "" };
+        target.confirm(effect, limit)?;
     }
 
     let outcome = cluster.exclusively(target.drill(limit)).await?;
@@ -139,6 +137,7 @@ fn rules_out_drill(finding: &triage::Finding) -> bool {
             !finding.nodes.is_empty()
                 && finding.kind != FaultKind::BadReport
                 && !finding.cause.is_about_protection()
+                && finding.condition_reason() != Some(Reason::MonitoringBroken.as_str())
         }
         Severity::Info => false,
     }
@@ -154,18 +153,29 @@ fn print_status_once(host: &str, status: &str, printed: &mut BTreeSet<String>) {
     }
 }
 
-impl Target<'_> {
-    fn node_id(&self) -> &str {
+impl<'a> Target<'a> {
+    /// Finds the member `node`, and its process on this host.
+    pub(super) async fn find(cluster: &'a Cluster, fault: Fault, node: &str) -> Result<Target<'a>, CliError> {
+        let Some(member) = cluster.nodes.iter().find(|member| member.id == node) else {
+            let known = Vec::from_iter(cluster.nodes.iter().map(|member| member.id.as_str())).join(", ");
+            return Err(refused(format!("{node} is not among the members that answer: {known}")));
+        };
+        let status_before: Status = member.client.get("/api/status").await.map_err(refused)?;
+        let local = LocalNode::find(&status_before).map_err(refused)?;
+        Ok(Target { cluster, fault, client: &member.client, status_before, local })
+    }
+
+    pub(super) fn node_id(&self) -> &str {
         &self.status_before.node_id
     }
 
     /// Returns a client for each of the other nodes.
-    fn other_clients(&self) -> impl Iterator<Item = &Client> {
+    pub(super) fn other_clients(&self) -> impl Iterator<Item = &Client> {
         self.cluster.nodes.iter().filter(|member| member.id != self.node_id()).map(|member| &member.client)
     }
 
     /// Checks that the cluster can afford the fault now, and that the node would start again. The error says why not.
-    async fn check_preconditions(&self) -> Result<(), String> {
+    pub(super) async fn check_preconditions(&self) -> Result<(), String> {
         let node = self.node_id();
         self.local.check_start().await?;
 
@@ -232,17 +242,15 @@ impl Target<'_> {
         ))
     }
 
-    /// Says what the drill will do, and fails unless the operator types the node's name.
-    fn confirm(&self, limit: Duration) -> Result<(), CliError> {
+    /// Says what the drill will do and with which `effect`, and fails unless the operator types the node's name.
+    pub(super) fn confirm(&self, effect: &str, limit: Duration) -> Result<(), CliError> {
         let node = self.node_id();
         let pid = self.status_before.pid;
         let verb = if self.fault == Fault::Crash { "kills" } else { "freezes" };
         let unit = self.local.unit.as_ref().map(|unit| format!(", {unit}")).unwrap_or_default();
 
-        let mut text = format!("This {verb} {node} (pid {pid}{unit}) of cluster {}.", self.cluster.id);
-        if self.status_before.current_leader.as_deref() == Some(node) {
-            text += " It is the leader, so writes pause until another is elected.";
-        }
+        let mut text =
+            format!("This {verb} {node} (pid {pid}{unit}) of cluster {}.{effect}", self.cluster.id);
         text +=
             &format!("\nIf no repair comes within {}, the drill undoes the failure.", print::duration(limit));
         print::say(&print::visible(&format!("{text}\nType the node's name to go on:")));
@@ -302,7 +310,7 @@ impl Target<'_> {
     }
 
     /// Starts the guard, causes the fault, and returns the guard. After an error, the fault has not been caused.
-    async fn begin_fault(
+    pub(super) async fn begin_fault(
         &self,
         id: &str,
         stop: &mut Stop,
@@ -354,7 +362,12 @@ impl Target<'_> {
     }
 
     /// Watches the cluster until the node is repaired, `limit` has passed since `began`, or the drill has to stop.
-    async fn watch_repair(&self, stop: &mut Stop, began: Instant, limit: Duration) -> Measurements {
+    pub(super) async fn watch_repair(
+        &self,
+        stop: &mut Stop,
+        began: Instant,
+        limit: Duration,
+    ) -> Measurements {
         let node = self.node_id();
         let mut detected_at = None;
         let mut longest_write_gap = Duration::ZERO;
@@ -376,7 +389,7 @@ impl Target<'_> {
 
     /// Waits until the guard has brought the node back. Returns a sentence on how that went, to be appended to the
     /// reason for the drill's failure.
-    async fn await_undo(&self, stop: &mut Stop, guard: &mut Child) -> String {
+    pub(super) async fn await_undo(&self, stop: &mut Stop, guard: &mut Child) -> String {
         let node = self.node_id();
         print::say("undoing the failure");
 

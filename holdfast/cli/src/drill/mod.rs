@@ -3,6 +3,7 @@
 //! A drill on a real cluster talks only to the nodes. The nodes pass the drill's announcement on to the monitor and the
 //! recovery daemons, and relay what the daemons do. A named lease keeps two drills from running at once.
 
+mod alertmanager;
 mod fault;
 mod host;
 mod page;
@@ -10,10 +11,13 @@ mod page;
 use crate::local_stack::StackArgs;
 use api::ErrorCode;
 use api::cluster::{Member, NamedLease, NamedLeaseRequest};
+use api::protection::Answer;
+use cli_base::style::{Palette, Tone};
 use cli_base::{CliError, ClusterArgs, print};
 use client::{Client, ClientError, Repeat};
 use stack::announcement::Announcement;
 use stack::drill::Fault;
+use stack::layout::NodePlace;
 use stack::up::Stop;
 use std::time::Duration;
 use triage::observer::Round;
@@ -35,11 +39,13 @@ enum Kind {
     Log,
     /// A test alert is sent along every configured path.
     Page,
+    /// A follower is frozen, and is repaired only once Alertmanager has told its recovery daemon.
+    Alertmanager,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct DrillCommand {
-    /// What happens: crash, hang, database, log or page.
+    /// What happens: crash, hang, database, log, page or alertmanager.
     fault: Kind,
     /// The name of the node to crash or freeze in a real cluster; it must run on this host.
     #[arg(value_name = "NODE", conflicts_with_all = ["node", "data"])]
@@ -68,7 +74,7 @@ impl DrillCommand {
         let usage_error = |why: &str| Err(CliError::Usage(why.into()));
         let fault = match self.fault {
             Kind::Crash => Fault::Crash,
-            Kind::Hang => Fault::Hang,
+            Kind::Hang | Kind::Alertmanager => Fault::Hang,
             Kind::Database => Fault::Database,
             Kind::Log => Fault::Log,
             Kind::Page if self.node.is_some() || self.stack.data.is_some() => {
@@ -82,7 +88,11 @@ impl DrillCommand {
         // Only the command line counts here. Addresses from a profile or a variable don't select a real cluster.
         let names_a_cluster =
             std::env::args_os().any(|word| word.as_encoded_bytes().starts_with(b"--coordinators"));
+        let tests_alertmanager = matches!(self.fault, Kind::Alertmanager);
         if self.node.is_none() && !names_a_cluster {
+            if tests_alertmanager {
+                return self.test_local_alertmanager(limit).await;
+            }
             return self.run_in_local_stack(fault).await;
         }
 
@@ -97,7 +107,30 @@ impl DrillCommand {
             );
         };
         let cluster = Cluster::find(self.cluster).await?;
+        if tests_alertmanager {
+            return alertmanager::run(&cluster, node, self.yes, limit).await;
+        }
         fault::run(&cluster, fault, node, self.yes, limit).await
+    }
+
+    /// Runs the drill of Alertmanager on a follower of the stack that `holdfast up` started.
+    async fn test_local_alertmanager(self, limit: Duration) -> Result<u8, CliError> {
+        let (layout, _only_drill) = stack::drill::reserve_observed_stack(&self.stack.data())?;
+
+        let mut args = self.cluster;
+        args.coordinators = layout.node_places().iter().map(NodePlace::address).collect();
+        args.token_file = None;
+        args.ca = None;
+        let cluster = Cluster::find(args).await?;
+
+        let status: api::cluster::Status = cluster.client.get("/api/status").await.map_err(refused)?;
+        let follower = status.voters.iter().find(|voter| Some(*voter) != status.current_leader.as_ref());
+        let Some(follower) = follower else {
+            return Err(refused("the cluster can't lose its only voter; start a stack with --nodes 3"));
+        };
+
+        let is_confirmed = true;
+        alertmanager::run(&cluster, follower, is_confirmed, limit).await
     }
 
     /// Causes the fault in the stack that `holdfast up` started, and prints the drill's report.
@@ -122,6 +155,17 @@ impl DrillCommand {
 /// Returns the error of a drill that ends before it has caused a failure or sent an alert.
 fn refused(why: impl std::fmt::Display) -> CliError {
     CliError::CouldNotTell(print::visible(&format!("the drill was not run: {why}")))
+}
+
+/// Prints one line of a drill's result, after a word that says whether that part has passed.
+fn print_result(answer: Answer, text: &str) {
+    let (tone, mark) = match answer {
+        Answer::Yes => (Tone::Good, "passed"),
+        Answer::No => (Tone::Bad, "FAILED"),
+        Answer::NotSetUp | Answer::Unknown => (Tone::Warn, "unknown"),
+    };
+    let mark = Palette::of_stdout().paint(tone, &format!("{mark:<8}"));
+    print::out(&format!("{mark} {}", print::visible(text)));
 }
 
 /// The real cluster that a drill runs on.

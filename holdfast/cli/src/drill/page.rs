@@ -10,7 +10,6 @@
 use super::{ANSWER_LIMIT, Cluster, LEASE_TTL, hold_lease, refused};
 use api::drill::{Drill, PAGE, PROMETHEUS};
 use api::protection::{Answer, Check, Safeguard};
-use cli_base::style::{Palette, Tone};
 use cli_base::{CliError, print};
 use serde::Serialize;
 use stack::up::Stop;
@@ -59,13 +58,7 @@ pub async fn run(cluster: &Cluster, limit: Duration) -> Result<u8, CliError> {
 
 fn print_paths(paths: &[Progress]) {
     for Progress { from, to, answer, evidence } in paths {
-        let (tone, mark) = match answer {
-            Answer::Yes => (Tone::Good, "passed"),
-            Answer::No => (Tone::Bad, "FAILED"),
-            Answer::NotSetUp | Answer::Unknown => (Tone::Warn, "unknown"),
-        };
-        let mark = Palette::of_stdout().paint(tone, &format!("{mark:<8}"));
-        print::out(&format!("{mark} {}", print::visible(&format!("{from} -> {to}: {evidence}"))));
+        super::print_result(*answer, &format!("{from} -> {to}: {evidence}"));
     }
 }
 

@@ -40,6 +40,7 @@ pub const OF_COMMANDS: &[Example] = &[
     example("Finalize it", "holdfast upgrade finalize"),
     example("Kill the leader that `holdfast up` started, and watch the repair", "holdfast drill crash"),
     example("Check that an alert reaches a person", "holdfast drill page"),
+    example("Check that Alertmanager's alert leads to a repair", "holdfast drill alertmanager"),
     example("Make node-2 the leader", "holdfast transfer node-2"),
     example("List the members", "holdfast members list"),
     example("Add a node that is already running", "holdfast members add host4.example.com:8080"),

@@ -44,7 +44,8 @@ fn json_part(
             let mut merged = Map::new();
             for key in BTreeSet::from_iter(keys.keys().chain(new_keys)) {
                 let [baseline, edited, new] = [baseline, edited, new].map(|object| object?.get(key));
-                merged.extend(json_part(baseline, edited, new, has_conflict).map(|value| (key.clone(), value)));
+                merged
+                    .extend(json_part(baseline, edited, new, has_conflict).map(|value| (key.clone(), value)));
             }
             Some(Value::Object(merged))
         }
@@ -119,8 +120,11 @@ fn changes<'a>(from: &[&str], to: &'a [&'a str]) -> Vec<Change<'a>> {
     for old in (0..from.len()).rev() {
         for new in (0..to.len()).rev() {
             let at = old * width + new;
-            common[at] =
-                if from[old] == to[new] { common[at + width + 1] + 1 } else { common[at + width].max(common[at + 1]) };
+            common[at] = if from[old] == to[new] {
+                common[at + width + 1] + 1
+            } else {
+                common[at + width].max(common[at + 1])
+            };
         }
     }
 

@@ -3,7 +3,8 @@ use crate::layout::Layout;
 use crate::observability;
 
 const PEOPLE: &str = "  - name: people\n";
-const PEOPLE_WITH_PAGER: &str = "  - name: people\n    webhook_configs:\n      - url: http://pager.example/\n";
+const PEOPLE_WITH_PAGER: &str =
+    "  - name: people\n    webhook_configs:\n      - url: http://pager.example/\n";
 
 /// Updates the files as `holdfast up` does.
 fn up(data: &Path, base_port: u16, observability: bool) -> Result<(), Error> {
@@ -38,7 +39,12 @@ fn edited_stack() -> tempfile::TempDir {
     edit(data, "observability/alertmanager.yml", PEOPLE, PEOPLE_WITH_PAGER);
     edit(data, "node-1.json", "{", r#"{"heartbeat_interval_ms": 77,"#);
     edit(data, "recovery_config.json", r#""restart_cooldown": 5"#, r#""restart_cooldown": 9"#);
-    edit(data, "recovery_config.json", r#""alerts": {"#, r#""alerts": {"webhook_url": "http://chat.example/","#);
+    edit(
+        data,
+        "recovery_config.json",
+        r#""alerts": {"#,
+        r#""alerts": {"webhook_url": "http://chat.example/","#,
+    );
     folder
 }
 
