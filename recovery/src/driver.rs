@@ -13,8 +13,10 @@
 mod drills;
 mod facts;
 mod orders;
+mod triggers;
 
 pub use orders::{Command, RetryReceipt};
+pub use triggers::Signals;
 
 use crate::act::Actuators;
 use crate::act::admin::Authority;
@@ -136,6 +138,7 @@ pub struct Driver {
     /// Groups the tracker's plans into incidents.
     ledger: Ledger,
     traces: RepairTraces,
+    triggers: triggers::Triggers,
     policy: Policy,
     /// The config's keys that a reload does not apply, with the values that they had when the daemon started.
     fixed: serde_json::Map<String, serde_json::Value>,
@@ -215,6 +218,7 @@ impl Driver {
             halted_since_ms: None,
             exits: None,
             traces: RepairTraces::default(),
+            triggers: triggers::Triggers::default(),
             shared,
         })
     }
@@ -312,6 +316,7 @@ impl Driver {
                     }
                     // `suspicion` is a weaker signal than `wake`. It starts no extra round if rounds are fast already.
                     () = self.shared.suspicion.notified() => {
+                        self.shared.signals.lock().note_own_sign(std::time::Instant::now());
                         fast_rounds_until = Instant::now() + FAST_ROUNDS_AFTER_SIGNAL;
                         if pace == CheckUrgency::Calm {
                             break;
@@ -411,6 +416,7 @@ impl Driver {
         }
 
         // Observe.
+        let looked_for = self.shared.signals.lock().reason_to_look(std::time::Instant::now());
         let (observation, answers) = self.observe_and_check_in().await;
         self.watch_exits(&observation);
         self.crashes.add_round(&observation);
@@ -424,6 +430,7 @@ impl Driver {
         let generation = self.audit.history().generation.max(self.shared.published.read().generation) + 1;
         let (mut decision, report) = self.decide(&observation, generation);
         self.publish_deferral();
+        self.triggers.assign(&mut decision, self.audit.history(), &looked_for);
         let has_new_incident_id = self.shared.published.read().lacks_an_id_of(&decision.plans);
 
         // Write the audit. If either write of this round has failed, the daemon is halted.
@@ -697,6 +704,7 @@ impl Driver {
         self.audit.write(record.clone())?;
         self.shared.metrics.count_record(&record);
         self.note_drill_repair(&record);
+        self.triggers.note_record(&record);
         self.traces.log(&record, || log(&record));
         self.traces.add_record(&record, self.audit.history());
 

@@ -432,6 +432,7 @@ async fn health(State(api): State<Api>) -> Response {
         non_members: published.non_members.clone(),
         unwatched: published.unwatched.iter().cloned().collect(),
         unreached: published.unreached.clone(),
+        receivers: Some(published.receivers.clone()),
         facts: published.next_check_in().facts,
     };
     (code, Json(body)).into_response()
@@ -472,8 +473,12 @@ struct Alert {
 }
 
 impl Alert {
+    fn name(&self) -> &str {
+        self.labels.get("alertname").map_or("", String::as_str)
+    }
+
     fn is_watchdog(&self) -> bool {
-        self.labels.get("alertname").is_some_and(|name| name == "HoldfastWatchdog")
+        self.name() == "HoldfastWatchdog"
     }
 }
 
@@ -489,8 +494,13 @@ async fn alertmanager(State(api): State<Api>, bytes: Bytes) -> Response {
     }
     api.note_watchdog(&webhook);
     webhook.alerts.iter().for_each(|alert| api.shared.test_alert.on_alert_received(&alert.labels));
-    let new_alerts = api.remember_and_count_new_alerts(&webhook);
+
+    // Alerts that Alertmanager has truncated from the message count as new.
+    let new = api.remember_new_alerts(&webhook);
+    let new_alerts = webhook.truncated_alerts.saturating_add(new.len() as u64);
     if new_alerts > 0 {
+        let waking = new.iter().find(|alert| alert.status == "firing").or(new.first());
+        api.shared.signals.lock().note_call(waking.map_or("", |alert| alert.name()), Instant::now());
         api.shared.wake.notify_one();
     }
     Json(json!({ "accepted": webhook.alerts.len(), "new": new_alerts })).into_response()
@@ -541,11 +551,10 @@ impl Api {
         }
     }
 
-    /// Counts the alerts whose start or end is new to this daemon; Alertmanager may deliver one several times.
-    /// Alerts that it has truncated from the message count as new.
-    fn remember_and_count_new_alerts(&self, webhook: &Webhook) -> u64 {
+    /// Returns the alerts whose start or end is new to this daemon; Alertmanager may deliver one several times.
+    fn remember_new_alerts<'a>(&self, webhook: &'a Webhook) -> Vec<&'a Alert> {
         let mut known = self.known_alerts.lock();
-        let mut new_alerts = webhook.truncated_alerts;
+        let mut new_alerts = Vec::new();
         for alert in webhook.alerts.iter().filter(|alert| !alert.is_watchdog()) {
             let mut hasher = DefaultHasher::new();
             (&alert.fingerprint, &alert.starts_at, &alert.status).hash(&mut hasher);
@@ -560,7 +569,7 @@ impl Api {
             if alert.status == "firing" {
                 self.shared.alert_path.on_new_alert(&alert.labels);
             }
-            new_alerts = new_alerts.saturating_add(1);
+            new_alerts.push(alert);
         }
         new_alerts
     }

@@ -26,6 +26,7 @@ use crate::audit::incident_history::IncidentHistory;
 use crate::audit::record::Record;
 use crate::decide::step::Outcome;
 use crate::decide::{PlanView, pauses};
+use crate::driver::Signals;
 use crate::metrics::Metrics;
 use crate::observe::observation::Observation;
 use api::check_in::{CheckInAnswer, DaemonFacts, FullCheckIn};
@@ -35,12 +36,13 @@ use api::repair::{Blocker, Explanation, HostCommand, Repair};
 use api::service::{CheckIn, DaemonContact, MAX_NOTE_CHARS, MAX_NOTES, RepairPause};
 use api::witness::{DaemonState, HeldIncident};
 use jiff::Timestamp;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 use tokio::sync::Notify;
 use triage::Cause;
 use triage::account::resolution::Present;
+use triage::evidence::alerting::AlertReceiver;
 use triage::evidence::cluster_view::ServiceHealth;
 use triage::ledger::identity::Subject;
 use triage::verdict::Verdict;
@@ -145,6 +147,8 @@ pub struct PublishedStatus {
     pub taken_over: Vec<String>,
     /// How the cluster stood in the last round.
     pub present: Present,
+    /// The receivers that the config names.
+    pub receivers: Vec<AlertReceiver>,
     /// Receivers of alerts that can't be reached, with the reason.
     pub unreached: BTreeMap<String, String>,
     /// Configured nodes that are not members.
@@ -542,6 +546,8 @@ pub struct Shared {
     pub wake: Notify,
     /// Makes the loop observe the cluster every second for a while.
     pub suspicion: Notify,
+    /// Why the loop was last woken.
+    pub signals: Mutex<Signals>,
     /// Makes the daemon check in at once.
     pub check_in_now: Notify,
     pub metrics: Metrics,
@@ -556,6 +562,7 @@ impl Shared {
             published: RwLock::new(published),
             wake: Notify::new(),
             suspicion: Notify::new(),
+            signals: Mutex::default(),
             check_in_now: Notify::new(),
             test_alert: TestAlert::default(),
             alert_path: AlertPath::default(),

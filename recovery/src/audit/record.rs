@@ -8,6 +8,7 @@ use api::holds::TakeOver;
 use api::repair::Explanation;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use triage::evidence::alerting::{AlertRecord, Trigger};
 use triage::{Cause, FaultKind};
 
 /// What a record tells.
@@ -72,6 +73,12 @@ pub struct Record {
     /// The step that is about to be taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<Step>,
+    /// What set that step off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trigger: Option<Trigger>,
+    /// What has happened to an alert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alert: Option<Box<AlertRecord>>,
     /// The lease's epoch, if the daemon held it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
@@ -144,6 +151,8 @@ impl Record {
             explanation: None,
             evidence: Vec::new(),
             step: None,
+            trigger: None,
+            alert: None,
             epoch: None,
             gate: None,
             outcome: None,

@@ -140,6 +140,7 @@ pub async fn wake_on_exit(pid: u32, shared: Arc<Shared>) {
     if let Some(Ok(process)) = watched
         && process.readable().await.is_ok()
     {
+        shared.signals.lock().note_own_sign(std::time::Instant::now());
         shared.wake.notify_one();
     }
 }

@@ -82,6 +82,13 @@ impl Running {
         }
     }
 
+    /// What triggered the first step.
+    async fn trigger(&self) -> Value {
+        let audit = self.get("/api/audit").await;
+        let mut records = audit["records"].as_array().unwrap().iter();
+        records.find(|record| record["phase"] == "intent").unwrap()["trigger"].clone()
+    }
+
     async fn intents(&self) -> usize {
         let audit = self.get("/api/audit?limit=1000").await;
         audit["records"].as_array().unwrap().iter().filter(|r| r["phase"] == "intent").count()
@@ -142,6 +149,8 @@ async fn repeat_webhook_acts_once() {
         })
         .await;
     assert_eq!((daemon.intents().await, fakes.starts("n2")), (1, 2));
+    let alert = &webhook("a")["alerts"][0]["labels"]["alertname"];
+    assert_eq!(daemon.trigger().await, json!({"source": "alertmanager", "alert": alert}));
     let generation = daemon.get("/api/health").await["generation"].as_u64();
     daemon.post("/alertmanager", &webhook("a")).await;
     assert_eq!(
@@ -217,6 +226,7 @@ async fn the_brake_holds_and_lets_go() {
             audit["records"].as_array().unwrap().iter().any(|r| r["outcome"] == "repaired")
         })
         .await;
+    assert_eq!(daemon.trigger().await, json!({"source": "operator", "by": "a local user"}));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,6 +4,7 @@
 //! A field that an earlier release does not send has its default.
 
 use crate::Cause;
+use crate::evidence::alerting::{AlertReceiver, AlertRecord, Trigger};
 use crate::evidence::cluster_view::ServiceHealth;
 use crate::evidence::released;
 use crate::evidence::report::shorten;
@@ -74,6 +75,9 @@ pub struct DaemonHealth {
     /// The receivers of alerts that the daemon can't reach, each with the reason.
     #[serde(default)]
     pub unreached: BTreeMap<String, String>,
+    /// The receivers of the daemon's alerts. None from an earlier release, which does not record its alerts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub receivers: Option<Vec<AlertReceiver>>,
     /// The facts of its check-ins, which can be read here while no node answers. None from a dry run, a daemon that has
     /// stalled, or an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -190,6 +194,10 @@ pub struct AuditRecord {
     pub evidence: Vec<String>,
     /// Milliseconds from first sight to the end.
     pub took_ms: Option<u64>,
+    /// What set off the step that the record announces; none from an earlier release.
+    pub trigger: Option<Trigger>,
+    /// What has happened to an alert, if the record is about one.
+    pub alert: Option<AlertRecord>,
 }
 
 /// The field `key` as shortened text; empty if the field is missing.
@@ -227,6 +235,8 @@ impl AuditRecord {
             detail: text(value, "detail", 1_000),
             evidence: texts(value, "evidence", SHOWN_EVIDENCE, 300),
             took_ms: value.get("took_ms").and_then(Value::as_u64),
+            trigger: Trigger::deserialize(&value["trigger"]).ok().map(Trigger::bounded),
+            alert: AlertRecord::deserialize(&value["alert"]).ok().map(AlertRecord::bounded),
         };
 
         if Cause::parse(&record.cause).is_none() {

@@ -1,5 +1,6 @@
 //! What nodes and daemons report, and what probes find.
 
+pub mod alerting;
 pub mod client_probe;
 pub mod cluster_view;
 pub mod daemon_api;
