@@ -10,11 +10,13 @@
 //!
 //! A *hold* is an operator's order that stops repairs: a pause, or the take-over of one incident.
 
+mod alert_records;
 mod drills;
 mod facts;
 mod orders;
 mod triggers;
 
+pub use alert_records::AlertRecords;
 pub use orders::{Command, RetryReceipt};
 pub use triggers::Signals;
 
@@ -324,11 +326,13 @@ impl Driver {
                     }
                     () = end.cancelled() => {
                         self.finish().await;
+                        self.write_alert_records();
                         if let Some(lease) = self.lease.take() {
                             lease.end().await;
                         }
                         return;
                     }
+                    () = self.shared.alert_records.added.notified() => self.write_alert_records(),
                     () = reload.notified() => self.reload().await,
                     Some(command) = commands.recv() => self.execute_command(command),
                 }
@@ -449,6 +453,7 @@ impl Driver {
         self.carry_out(&decision.start, &observation);
         decision.unsettled |= self.follow_members(&observation);
 
+        self.write_alert_records();
         self.record_round_metrics(began, &decision, is_halted);
         decision
     }

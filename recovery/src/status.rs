@@ -26,7 +26,7 @@ use crate::audit::incident_history::IncidentHistory;
 use crate::audit::record::Record;
 use crate::decide::step::Outcome;
 use crate::decide::{PlanView, pauses};
-use crate::driver::Signals;
+use crate::driver::{AlertRecords, Signals};
 use crate::metrics::Metrics;
 use crate::observe::observation::Observation;
 use api::check_in::{CheckInAnswer, DaemonFacts, FullCheckIn};
@@ -550,6 +550,7 @@ pub struct Shared {
     pub signals: Mutex<Signals>,
     /// Makes the daemon check in at once.
     pub check_in_now: Notify,
+    pub alert_records: AlertRecords,
     pub metrics: Metrics,
     pub test_alert: TestAlert,
     pub alert_path: AlertPath,
@@ -564,6 +565,7 @@ impl Shared {
             suspicion: Notify::new(),
             signals: Mutex::default(),
             check_in_now: Notify::new(),
+            alert_records: AlertRecords::default(),
             test_alert: TestAlert::default(),
             alert_path: AlertPath::default(),
             metrics,

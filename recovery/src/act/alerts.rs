@@ -13,15 +13,16 @@
 //! - `alerted` lists the open alerts that the webhook has accepted, so that no other daemon repeats them.
 //!
 //! The outbox is kept in a file, so a restarted daemon neither repeats nor forgets an alert. The address of a webhook
-//! is often a secret, so only its host is shown and logged.
+//! is often a secret, so only its host is shown and logged. The tries to deliver a message are recorded in the audit.
 
 use crate::act::alert_messages::{Context, Links};
-use crate::act::outbox::{Alert, AlertChanges, Audience, Outbox};
+use crate::act::outbox::{Alert, AlertChanges, Attempt, Audience, Outbox};
+use crate::act::routing::RoutingWatch;
 use crate::act::sender::{Senders, Turn};
-use crate::config::{LoadedConfig, WebhookFormat};
+use crate::config::{AlertsConfig, LoadedConfig, WebhookFormat};
 use crate::error::RecoveryError;
 use crate::observe::Clock;
-use crate::safeguards::receiver::Endpoint;
+use crate::safeguards::receiver::{Endpoint, Failure};
 use crate::status::{PublishedStatus, Shared};
 use client::http::Access;
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use triage::Cause;
+use triage::evidence::alerting::{AlertReceiver, DeliveryOutcome};
 
 /// How often a receiver's task checks whether a message is due.
 const TICK: Duration = Duration::from_secs(1);
@@ -73,8 +75,10 @@ impl AlertChannel {
 
 /// A webhook or an Alertmanager, with the state of the deliveries to it.
 struct Receiver {
-    /// The name that people see, such as `webhook chat.example`.
+    /// The name in checks and check-ins, such as `webhook chat.example`. Daemons recognize a shared webhook by it.
     name: String,
+    /// How the records of incidents name the receiver.
+    recorded_as: AlertReceiver,
     channel: AlertChannel,
     links: Links,
     endpoint: Arc<Endpoint>,
@@ -119,21 +123,27 @@ pub fn start(
             WebhookFormat::Holdfast => AlertChannel::Webhook,
             WebhookFormat::Alertmanager => AlertChannel::Pager { labels: config.labels.clone() },
         };
-        receivers.push(Receiver::new(channel, config.links(), url, webhook_access, &folder).map_err(setup)?);
+        receivers.push(Receiver::new(channel, config, url, webhook_access, &folder).map_err(setup)?);
     }
     for url in config.alertmanagers().map_err(setup)? {
         let channel = AlertChannel::Alertmanager { labels: config.labels.clone() };
         // The token is for the webhook only.
-        let receiver = Receiver::new(channel, config.links(), url, load_access(None)?, &folder);
+        let receiver = Receiver::new(channel, config, url, load_access(None)?, &folder);
         receivers.push(receiver.map_err(setup)?);
     }
     if !receivers.is_empty() {
         program::private::folder(&folder).map_err(|e| RecoveryError::file("can't create", &folder, e))?;
     }
 
+    shared.published.write().receivers = receivers.iter().map(|receiver| receiver.recorded_as.clone()).collect();
     for receiver in receivers {
         if receiver.channel.is_webhook() {
             shared.published.write().webhook = Some(receiver.name.clone());
+        } else {
+            let cluster = config.labels.get("cluster").cloned();
+            let routing = RoutingWatch::new(receiver.recorded_as.name.clone(), cluster);
+            let asking = routing.run(receiver.endpoint.clone(), shared.clone(), clock);
+            tokio::spawn(end.clone().run_until_cancelled_owned(asking));
         }
         shared.test_alert.add_receiver(
             receiver.name.clone(),
@@ -153,7 +163,7 @@ pub fn start(
 impl Receiver {
     fn new(
         channel: AlertChannel,
-        links: Links,
+        config: &AlertsConfig,
         url: reqwest::Url,
         access: Access,
         folder: &Path,
@@ -167,12 +177,18 @@ impl Receiver {
         let saved = std::fs::read(&file).unwrap_or_default();
 
         let name = format!("{kind} {host}");
+        let recorded_as = if channel.is_webhook() {
+            AlertReceiver { name: config.name_of_webhook(&url), is_alertmanager: false }
+        } else {
+            AlertReceiver { name: format!("Alertmanager at {host}"), is_alertmanager: true }
+        };
         let http = http.map_err(|e| program::error_chain(&e.without_url()))?;
         Ok(Receiver {
             endpoint: Arc::new(Endpoint::new(name.clone(), channel.is_webhook(), url, http, access)),
             name,
+            recorded_as,
             channel,
-            links,
+            links: config.links(),
             file,
             outbox: Outbox::read(&saved),
             saved,
@@ -294,15 +310,35 @@ impl Receiver {
 
         let sent = self.send(&changes, accepted, shared, clock).await;
         shared.metrics.alerted(if is_alertmanager { "alertmanager" } else { "webhook" }, sent.is_ok());
+        self.record_try(sent.as_ref().err(), shared, clock);
         match sent {
             Ok(()) => {
                 self.last_sent = Some(Instant::now());
                 self.outbox.delivered();
                 self.clear_failure(shared);
             }
-            Err(why) => self.note_failure(shared, why),
+            Err(failure) => self.note_failure(shared, failure.why),
         }
         self.save();
+    }
+
+    /// Counts the try that has just ended, and has the audit record it.
+    fn record_try(&mut self, failure: Option<&Failure>, shared: &Shared, clock: Clock) {
+        let published = shared.published.read();
+        let attempt = Attempt {
+            at: clock.now(),
+            sender: &published.check_in.host,
+            receiver: &self.recorded_as,
+            outcome: failure.map_or(DeliveryOutcome::Accepted, |failure| failure.outcome),
+            is_given_up: failure.is_some() && self.is_last_try(),
+            taken_over: &published.taken_over,
+        };
+        shared.alert_records.extend(self.outbox.count_try(&attempt));
+    }
+
+    /// Whether the message is given up if the present try fails.
+    fn is_last_try(&self) -> bool {
+        self.failing.is_some_and(|failing| failing.count + 1 == MAX_FAILURES)
     }
 
     /// Sends the changes in the receiver's format. `accepted` are the alerts that the receiver believes to be open.
@@ -312,7 +348,7 @@ impl Receiver {
         accepted: Vec<Alert>,
         shared: &Shared,
         clock: Clock,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let verdict = shared.published.read().verdict.clone();
         let how_it_ended = |alert: &Alert| shared.how_it_ended(alert);
         let context = |labels| Context {
@@ -372,7 +408,7 @@ impl Receiver {
         }
 
         // To give a message up, treat it as delivered. The count then starts again for the next message.
-        let gives_up = count == MAX_FAILURES;
+        let gives_up = self.is_last_try();
         let count = if gives_up { 0 } else { count };
         self.failing = Some(Failing { count, since, retry_at: Instant::now() + pause });
         if gives_up {

@@ -34,6 +34,7 @@ pub mod lease;
 pub mod outbox;
 pub mod process;
 pub mod processes;
+mod routing;
 pub mod sender;
 pub mod service;
 mod start_check;

@@ -7,6 +7,10 @@
 //! The outbox has one *item* for each incident. An item holds two versions of the alert: the `latest` one, and the one
 //! that the receiver has `accepted`. Comparing the two shows whether the alert must be sent again.
 
+mod tries;
+
+pub use tries::Attempt;
+
 use super::sender::Turn;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -161,6 +165,8 @@ struct Item {
     /// How many times the alert was sent again because more was known of its cause.
     #[serde(default)]
     explanations: u8,
+    #[serde(default)]
+    tries: tries::Tries,
     /// Since when the incident has been missing from the open ones.
     #[serde(skip)]
     ended_since_ms: Option<u64>,
@@ -180,6 +186,7 @@ impl Item {
             warning: None,
             is_stand_in: false,
             explanations: 0,
+            tries: tries::Tries::default(),
             ended_since_ms: None,
             changed_since_ms: None,
             is_in_flight: false,

@@ -13,7 +13,7 @@
 use super::alertmanager::{AlertState, LabelledAlert, Notification};
 use super::alerts::AlertChannel;
 use crate::safeguards::alertmanager_config::FOR_DAEMONS;
-use crate::safeguards::receiver::Endpoint;
+use crate::safeguards::receiver::{Endpoint, Failure};
 use api::drill::{Drill, PROMETHEUS};
 use api::protection::{Answer, Safeguard};
 use jiff::{SignedDuration, Timestamp};
@@ -253,7 +253,7 @@ impl Receiver {
         let answer_if_accepted = if is_alertmanager { Answer::Unknown } else { Answer::Yes };
         let progress = match sent {
             Ok(()) => test_alert.publish_answer(&drill, &self.name, answer_if_accepted, "it was accepted"),
-            Err(why) => test_alert.publish_answer(&drill, &self.name, Answer::No, &why),
+            Err(failure) => test_alert.publish_answer(&drill, &self.name, Answer::No, &failure.why),
         };
         if progress == Progress::Undecided {
             self.poll_alertmanager(test_alert, drill, counters_before).await;
@@ -261,7 +261,7 @@ impl Receiver {
     }
 
     /// Opens an incident at a pager, and later closes it as Alertmanager would.
-    async fn page(&self, drill: &Drill, labels: &BTreeMap<String, String>) -> Result<(), String> {
+    async fn page(&self, drill: &Drill, labels: &BTreeMap<String, String>) -> Result<(), Failure> {
         let alert = labelled_alert(drill, "critical", labels);
         let firing = Notification {
             group_labels: alert.labels.clone(),

@@ -6,6 +6,7 @@ use program::secrets::without_login;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use triage::evidence::alerting::MAX_NAME_CHARS;
 
 /// The `alerts` section of the config.
 #[derive(Clone, Default, Deserialize)]
@@ -17,6 +18,9 @@ pub struct AlertsConfig {
     /// File that holds the webhook's URL, if the URL is a secret.
     #[serde(default)]
     pub webhook_url_file: Option<PathBuf>,
+    /// What incidents call the webhook, such as `#ops in Slack`.
+    #[serde(default)]
+    pub webhook_name: Option<String>,
     /// The form of the messages that the webhook expects.
     #[serde(default)]
     pub webhook_format: WebhookFormat,
@@ -84,6 +88,15 @@ impl AlertsConfig {
         parse_http_url(&text).map(Some)
     }
 
+    /// What incidents call the webhook at `url`: its configured name, or else its service's domain.
+    pub fn name_of_webhook(&self, url: &reqwest::Url) -> String {
+        if let Some(name) = &self.webhook_name {
+            return name.trim().to_owned();
+        }
+        let place = url.domain().map_or(url.host_str().unwrap_or_default(), without_subdomains);
+        format!("webhook at {place}")
+    }
+
     /// Where each Alertmanager takes alerts.
     pub fn alertmanagers(&self) -> Result<Vec<reqwest::Url>, String> {
         let alerts_url =
@@ -112,10 +125,33 @@ impl AlertsConfig {
         if let Some(Err(why)) = self.webhook_url.as_deref().map(parse_http_url) {
             errors.push(ConfigError::invalid("alerts.webhook_url", why));
         }
+        if self.webhook_name.as_deref().is_some_and(|name| !is_name(name)) {
+            let why = format!(
+                "must be one line of 1 to {MAX_NAME_CHARS} characters, and no URL, because everyone who sees an incident can read it"
+            );
+            errors.push(ConfigError::invalid("alerts.webhook_name", why));
+        }
         if let Err(why) = self.alertmanagers() {
             errors.push(ConfigError::invalid("alerts.alertmanager_urls", why));
         }
     }
+}
+
+fn is_name(name: &str) -> bool {
+    let length = name.trim().chars().count();
+    (1..=MAX_NAME_CHARS).contains(&length) && !name.contains("://") && !name.contains(char::is_control)
+}
+
+/// The end of a host name, such as `slack.com`. Some services put a webhook's secret into the first part.
+fn without_subdomains(domain: &str) -> &str {
+    let domain = domain.trim_end_matches('.');
+    let mut labels = domain.rsplit('.');
+    let is_country = labels.next().is_some_and(|last| last.len() == 2);
+    let is_registry = labels.next().is_some_and(|label| ["ac", "co", "com", "net", "org"].contains(&label));
+
+    // Below an ending such as `co.uk`, the service's name is the third label.
+    let kept_labels = if is_country && is_registry { 3 } else { 2 };
+    domain.rmatch_indices('.').nth(kept_labels - 1).map_or(domain, |(dot, _)| &domain[dot + 1..])
 }
 
 /// Parses an HTTP or HTTPS URL. The error does not include the URL, which may be a secret.
@@ -143,6 +179,25 @@ mod tests {
         let group =
             AlertsConfig { alertmanager_urls: vec!["http://a:9093/".into()], ..AlertsConfig::default() };
         assert_eq!(group.alertmanagers().unwrap()[0].as_str(), "http://a:9093/api/v2/alerts");
+    }
+
+    #[test]
+    fn the_name_of_a_webhook_holds_no_secret() {
+        for (url, place) in [
+            ("https://ann:s3cret@hooks.slack.com/s3cret?s3cret#s3cret", "slack.com"),
+            ("https://s3cret.m.pipedream.net./", "pipedream.net"),
+            ("https://s3cret.pager.co.uk/", "pager.co.uk"),
+            ("http://chat:8065/s3cret", "chat"),
+            ("http://192.0.2.1:9095/s3cret", "192.0.2.1"),
+        ] {
+            assert_eq!(AlertsConfig::default().name_of_webhook(&url.parse().unwrap()), format!("webhook at {place}"));
+        }
+
+        for (name, error_count) in [("#ops", 0), (" ", 1), ("a\nb", 1), ("https://hooks.example/s3cret", 1)] {
+            let mut errors = Vec::new();
+            AlertsConfig { webhook_name: Some(name.into()), ..AlertsConfig::default() }.check(&mut errors);
+            assert_eq!(errors.len(), error_count, "{name}");
+        }
     }
 
     #[test]

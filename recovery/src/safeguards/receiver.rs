@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use triage::evidence::alerting::DeliveryOutcome;
 
 /// The time between two probes of a receiver that answers.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -48,8 +49,11 @@ struct Delivery {
 
 /// Why a delivery or a probe failed.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-struct Failure {
-    why: String,
+pub(crate) struct Failure {
+    pub(crate) why: String,
+    /// The failure as it is recorded, without any text.
+    #[serde(default)]
+    pub(crate) outcome: DeliveryOutcome,
     /// Whether the receiver has rejected the request itself, so that the next one would fail too.
     is_refusal: bool,
 }
@@ -90,7 +94,7 @@ impl Endpoint {
     }
 
     /// Delivers a message, and remembers how that ended.
-    pub(crate) async fn send(&self, body: &serde_json::Value) -> Result<(), String> {
+    pub(crate) async fn send(&self, body: &serde_json::Value) -> Result<(), Failure> {
         let settings = self.settings_fingerprint();
         let sent = self.post(body).await;
 
@@ -102,7 +106,7 @@ impl Endpoint {
         } else {
             results.failing_since.get_or_insert_with(Instant::now);
         }
-        sent.map_err(|failure| failure.why)
+        sent
     }
 
     /// Delivers a notification to a webhook that expects Alertmanager's format.
@@ -110,12 +114,12 @@ impl Endpoint {
         &self,
         notification: &Notification,
         external_url: Option<&str>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         self.send(&notification.body(external_url, Timestamp::now())).await
     }
 
     /// Delivers alerts to Alertmanager, dated by its own clock.
-    pub(crate) async fn send_alerts(&self, alerts: &[LabelledAlert]) -> Result<(), String> {
+    pub(crate) async fn send_alerts(&self, alerts: &[LabelledAlert]) -> Result<(), Failure> {
         let their_now = self.read_alertmanager_clock().await;
         self.send(&alertmanager::api_body(alerts, their_now)).await
     }
@@ -148,13 +152,23 @@ impl Endpoint {
     }
 
     /// A failure whose text also names the HTTP proxy, if one is in use.
-    fn failure(&self, why: String, is_refusal: bool) -> Failure {
-        Failure { why: why + &client::http::proxy_note(self.url.as_str()), is_refusal }
+    fn failure(&self, why: String, outcome: DeliveryOutcome, is_refusal: bool) -> Failure {
+        Failure { why: why + &client::http::proxy_note(self.url.as_str()), outcome, is_refusal }
     }
 
     fn unanswered(&self, error: reqwest::Error) -> Failure {
+        let may_have_arrived = error.is_timeout() && !error.is_connect();
+        let why = program::error_chain(&error.without_url());
+        let outcome = if may_have_arrived {
+            DeliveryOutcome::TimedOut
+        } else if program::certificate_fault(&why).is_some() {
+            DeliveryOutcome::Untrusted
+        } else {
+            DeliveryOutcome::Unreachable
+        };
+
         let is_refusal = false;
-        self.failure(program::error_chain(&error.without_url()), is_refusal)
+        self.failure(why, outcome, is_refusal)
     }
 
     async fn post(&self, body: &serde_json::Value) -> Result<(), Failure> {
@@ -169,7 +183,8 @@ impl Endpoint {
         let is_temporary = status.is_server_error()
             || [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status);
         let said = client::body::refusal_without(&self.access.secrets_sent_to(&self.url), answer).await;
-        Err(self.failure(format!("the answer was {said}"), !is_temporary))
+        let outcome = DeliveryOutcome::Refused { status: status.as_u16() };
+        Err(self.failure(format!("the answer was {said}"), outcome, !is_temporary))
     }
 
     /// Reads an address that is relative to Alertmanager's `/api/v2/alerts`.

@@ -172,6 +172,12 @@ async fn each_receiver_hears_of_a_fault_and_of_its_end_once_whatever_the_others_
         }
     }
     second.cancel();
+    let records = Vec::from_iter(std::iter::from_fn(|| shared.alert_records.pop()));
+    let said = Vec::from_iter(records.iter().map(ToString::to_string));
+    for result in ["refused with HTTP 500, at the first try", "accepted, after 2 tries"] {
+        assert!(said.contains(&format!("page to webhook at 127.0.0.1: {result}")), "{said:?}");
+    }
+    assert!(!json!(records).to_string().contains("s3cret"));
     let metrics = shared.metrics.text().unwrap();
     assert!(
         metrics.contains(r#"outcome="failed",receiver="webhook""#) && !metrics.contains("s3cret"),

@@ -1,0 +1,266 @@
+//! Asks an Alertmanager where it routes the alerts about incidents, and records each change.
+//!
+//! The daemon's own alert is only half of the story. With the shipped routes, people are notified of Prometheus's alert
+//! about the same incident, which inhibits the daemon's. `GET /api/v2/alerts` lists both, each with its receivers and
+//! with what holds it back.
+
+use super::outbox::Alert;
+use crate::observe::Clock;
+use crate::safeguards::alertmanager_config::FOR_DAEMONS;
+use crate::safeguards::receiver::Endpoint;
+use crate::status::Shared;
+use jiff::Timestamp;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use triage::evidence::alerting::{AlertEvent, AlertRecord, Routing, RoutingState};
+
+/// The time between two questions while an incident is open. It is shorter than any `group_wait` for people.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The time between two questions otherwise. The monitor may know an incident that this daemon does not.
+const CALM_INTERVAL: Duration = Duration::from_secs(30);
+/// Asks for the alerts that match `alertname=~"Holdfast.+"`.
+const QUERY: &str = "?filter=alertname%3D~%22Holdfast.%2B%22";
+/// The most alerts that are followed in one answer.
+const MAX_LISTED: usize = 50;
+/// When more alerts than this are remembered, those that no longer fire are forgotten.
+const MAX_REMEMBERED: usize = 500;
+/// The most records about one alert.
+const MAX_CHANGES: u8 = 8;
+
+/// An item of `GET /api/v2/alerts`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ListedAlert {
+    labels: BTreeMap<String, String>,
+    annotations: BTreeMap<String, String>,
+    receivers: Vec<ListedReceiver>,
+    status: ListedStatus,
+}
+
+#[derive(Debug, Deserialize)]
+struct ListedReceiver {
+    name: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ListedStatus {
+    silenced_by: Option<Vec<String>>,
+    inhibited_by: Option<Vec<String>>,
+}
+
+impl ListedAlert {
+    fn label(&self, name: &str) -> &str {
+        self.labels.get(name).map_or("", String::as_str)
+    }
+
+    fn state(&self) -> RoutingState {
+        let has_any = |ids: &Option<Vec<String>>| ids.as_ref().is_some_and(|ids| !ids.is_empty());
+        if has_any(&self.status.silenced_by) {
+            RoutingState::Silenced
+        } else if has_any(&self.status.inhibited_by) {
+            RoutingState::Inhibited
+        } else {
+            RoutingState::Active
+        }
+    }
+
+    /// The id of the alert's incident. `None` if the alert is about no incident, or is not meant for people.
+    fn incident(&self, open: &[Alert]) -> Option<String> {
+        // The alerts that only wake a daemon or inhibit others lack this annotation.
+        let id = self.annotations.get("incident").map(|id| id.trim());
+        if let Some(id) = id.filter(|id| !id.is_empty()) {
+            return Some(id.to_owned());
+        }
+
+        // A rule leaves the annotation empty if the monitor's metrics did not have the id. Its labels still fit.
+        let node = self.label("node");
+        let is_about_it = |alert: &&Alert| {
+            alert.kind == self.label("kind") && (node.is_empty() || alert.nodes.iter().any(|own| own == node))
+        };
+        id.and(open.iter().find(is_about_it))?.incident.clone()
+    }
+}
+
+/// Identifies an alert about an incident, on however many nodes it fires.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct AlertKey {
+    incident: Option<String>,
+    name: String,
+    severity: String,
+}
+
+/// What was last recorded about an alert.
+#[derive(Debug)]
+struct Recorded {
+    state: RoutingState,
+    receivers: Vec<String>,
+    changes: u8,
+}
+
+/// Follows the alerts in one Alertmanager.
+#[derive(Debug)]
+pub(super) struct RoutingWatch {
+    alertmanager: String,
+    /// The label `cluster` of this cluster's alerts, if the config has it.
+    cluster: Option<String>,
+    recorded: BTreeMap<AlertKey, Recorded>,
+}
+
+impl RoutingWatch {
+    pub(super) fn new(alertmanager: String, cluster: Option<String>) -> Self {
+        RoutingWatch { alertmanager, cluster, recorded: BTreeMap::new() }
+    }
+
+    /// Asks Alertmanager for ever. A question that fails records nothing, and the receiver's probe reports the failure.
+    pub(super) async fn run(mut self, endpoint: Arc<Endpoint>, shared: Arc<Shared>, clock: Clock) {
+        let mut asked_at = Instant::now();
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let open = shared.published.read().alerts.clone().unwrap_or_default();
+            if endpoint.is_paused() || (open.is_empty() && asked_at.elapsed() < CALM_INTERVAL) {
+                continue;
+            }
+
+            asked_at = Instant::now();
+            let answer = endpoint.get(QUERY).await.unwrap_or_default();
+            let mut news = self.news(&answer, &open, clock.now());
+            if news.is_empty() {
+                continue;
+            }
+
+            let empty = endpoint.empty_receivers().await.unwrap_or_default();
+            for record in &mut news {
+                if let AlertEvent::Routing(routing) = &mut record.event {
+                    routing.empty_receivers.clone_from(&routing.receivers);
+                    routing.empty_receivers.retain(|name| empty.contains(name));
+                }
+            }
+            shared.alert_records.extend(news);
+        }
+    }
+
+    /// The records for what has changed since the last answer.
+    fn news(&mut self, answer: &str, open: &[Alert], at: Timestamp) -> Vec<AlertRecord> {
+        let mut listed: Vec<ListedAlert> = serde_json::from_str(answer).unwrap_or_default();
+        listed.retain(|alert| self.is_of_this_cluster(alert));
+        // An alert fires once for each node. If one of those gets through, people hear of the incident, so it counts.
+        listed.sort_by_key(ListedAlert::state);
+
+        let mut firing = BTreeMap::new();
+        for record in listed.iter().filter_map(|alert| self.record_of(alert, open, at)) {
+            if let AlertEvent::Routing(routing) = &record.event
+                && firing.len() < MAX_LISTED
+            {
+                let key = AlertKey {
+                    incident: record.incident.clone(),
+                    name: routing.alert.clone(),
+                    severity: routing.severity.clone(),
+                };
+                firing.entry(key).or_insert_with(|| (routing.clone(), record.clone()));
+            }
+        }
+        if self.recorded.len() > MAX_REMEMBERED {
+            self.recorded.retain(|key, _| firing.contains_key(key));
+        }
+
+        let mut news = Vec::new();
+        for (key, (Routing { state, receivers, .. }, record)) in firing {
+            let last = self.recorded.get(&key);
+            let changes = last.map_or(0, |last| last.changes);
+            let is_known = last.is_some_and(|last| last.state == state && last.receivers == receivers);
+            if !is_known && changes < MAX_CHANGES {
+                self.recorded.insert(key, Recorded { state, receivers, changes: changes + 1 });
+                news.push(record);
+            }
+        }
+        news
+    }
+
+    /// False if the alert is known to be about another cluster that shares this Alertmanager.
+    fn is_of_this_cluster(&self, alert: &ListedAlert) -> bool {
+        self.cluster.as_ref().zip(alert.labels.get("cluster")).is_none_or(|(own, its)| own == its)
+    }
+
+    fn record_of(&self, alert: &ListedAlert, open: &[Alert], at: Timestamp) -> Option<AlertRecord> {
+        let incident = alert.incident(open)?;
+
+        let mut receivers = Vec::from_iter(alert.receivers.iter().map(|receiver| receiver.name.clone()));
+        receivers.retain(|name| name != FOR_DAEMONS);
+        receivers.sort();
+        receivers.dedup();
+
+        let routing = Routing {
+            at,
+            alertmanager: self.alertmanager.clone(),
+            alert: alert.label("alertname").to_owned(),
+            severity: alert.label("severity").to_owned(),
+            state: alert.state(),
+            receivers,
+            empty_receivers: Vec::new(),
+        };
+        let record = AlertRecord {
+            incident: Some(incident),
+            kind: alert.label("kind").to_owned(),
+            nodes: Vec::from_iter(alert.labels.get("node").cloned()),
+            event: AlertEvent::Routing(routing),
+        };
+        Some(record.bounded())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::act::outbox::tests::alert;
+    use serde_json::{Value, json};
+
+    fn listed(name: &str, node: &str, status: Value) -> Value {
+        json!({"labels": {"alertname": name, "cluster": "c", "kind": "deadlock", "node": node},
+            "annotations": {"incident": "a"}, "status": status,
+            "receivers": [{"name": "recovery"}, {"name": "people"}]})
+    }
+
+    fn news(watch: &mut RoutingWatch, answer: &[Value]) -> Vec<String> {
+        let news = watch.news(&json!(answer).to_string(), &[alert("a", Some(0))], Timestamp::UNIX_EPOCH);
+        assert!(news.iter().all(|record| record.incident.as_deref() == Some("a")));
+        news.iter().map(AlertRecord::to_string).collect()
+    }
+
+    fn watch() -> RoutingWatch {
+        RoutingWatch::new("AM".into(), Some("c".into()))
+    }
+
+    #[test]
+    fn only_changes_are_recorded_and_only_so_many() {
+        let active = listed("Hung", "n-a", json!({"silencedBy": [], "inhibitedBy": null}));
+        let silenced = listed("Hung", "n-b", json!({"silencedBy": ["s1"]}));
+        let inhibited = listed("Own", "n-a", json!({"inhibitedBy": ["f1"]}));
+        let all = [silenced, active, inhibited];
+        let mut watch = watch();
+
+        let expected = ["Hung in AM: routed to people", "Own in AM: held back in favour of another alert"];
+        assert_eq!(news(&mut watch, &all), expected);
+        assert!(news(&mut watch, &all).is_empty());
+        assert_eq!(news(&mut watch, &all[..1]), ["Hung in AM: silenced"]);
+
+        let flapping = (0..100).map(|turn| news(&mut watch, &all[turn % 2..=turn % 2]).len());
+        assert_eq!(flapping.sum::<usize>() + 2, usize::from(MAX_CHANGES));
+    }
+
+    #[test]
+    fn an_alert_counts_only_if_it_is_about_an_incident_of_this_cluster() {
+        let count = |change: fn(&mut Value)| {
+            let mut alert = listed("Hung", "n-a", json!({}));
+            change(&mut alert);
+            news(&mut watch(), &[alert]).len()
+        };
+
+        assert_eq!(count(|alert| alert["annotations"]["incident"] = json!("")), 1, "its labels fit");
+        assert_eq!(count(|alert| alert["annotations"] = json!({})), 0);
+        assert_eq!(count(|alert| alert["labels"]["cluster"] = json!("another")), 0);
+        assert_eq!(count(|alert| *alert = json!("no alert")), 0);
+    }
+}
