@@ -431,10 +431,11 @@ fn history_record(
 
 /// Updates the incident records with this round, and returns the changes that must be stored.
 fn record_incidents(shared: &Shared, recorder: &mut Recorder, round: &Round) -> Changes {
-    let daemon = shared.audit().and_then(|feed| feed.joined);
+    let feed = shared.audit().unwrap_or_default();
     let runs = shared.newest_runs.read().clone();
     let inputs = Inputs {
-        daemon: daemon.as_ref(),
+        daemon: feed.joined.as_ref(),
+        alerting: feed.alerting(),
         lines: shared.last_lines.take_fresh(&round.view),
         actions: shared.actions.take_timeline_entries(),
         divergences: std::mem::take(&mut shared.divergences.lock()),

@@ -63,6 +63,30 @@ pub struct TimelineRow {
     pub by: Option<String>,
 }
 
+/// A message to a receiver of alerts, or what Alertmanager did with an alert.
+#[derive(Debug, Clone)]
+pub struct ToldRow {
+    pub at: Moment,
+    pub message: String,
+    pub receiver: String,
+    pub result: Mark,
+    /// The hosts of the daemons that sent the message.
+    pub senders: String,
+}
+
+/// Who was told about an incident.
+#[derive(Debug, Clone)]
+pub struct Told {
+    /// Who was told, or why nobody was.
+    pub answer: Mark,
+    /// The messages, the oldest first.
+    pub rows: Vec<ToldRow>,
+    /// What the answer can't know.
+    pub caveats: String,
+    /// A sentence that says what set the repair off.
+    pub trigger: Option<String>,
+}
+
 /// The records in which two nodes differed.
 #[derive(Debug, Clone)]
 pub struct DivergenceTable {
@@ -105,6 +129,7 @@ pub struct Story {
     pub runs: Vec<u64>,
     /// The records that differed.
     pub divergences: Vec<DivergenceTable>,
+    pub told: Told,
     /// The events of the incident, the oldest first.
     pub timeline: Vec<TimelineRow>,
     /// Whether the middle of the timeline or of the log lines is left out.

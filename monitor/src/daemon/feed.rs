@@ -13,10 +13,12 @@
 use super::Daemon;
 use crate::directory::Contact;
 use crate::incidents::availability::DAY;
+use crate::incidents::{AlertingSetup, Coverage};
 use jiff::{SignedDuration, Timestamp};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use triage::evidence::alerting::{AlertReceiver, MAX_NAME_CHARS};
 use triage::evidence::cluster_view::HeardDaemon;
 use triage::evidence::daemon_api::{AuditRecord, DaemonHealth, Plan};
 
@@ -92,6 +94,27 @@ impl AuditFeed {
             Some(HeardDaemon::new(health.id.clone(), age_ms, health.facts.clone()?))
         };
         self.readings.iter().filter_map(heard).collect()
+    }
+
+    /// The receivers of the daemons that answer, and whether every alert would show in the merged audit.
+    pub fn alerting(&self) -> AlertingSetup {
+        let answering = Vec::from_iter(self.readings.iter().filter_map(Reading::health));
+        let coverage = if answering.is_empty() {
+            Coverage::NoDaemon
+        } else if answering.iter().any(|health| health.receivers.is_none()) {
+            Coverage::EarlierRelease
+        } else if answering.len() < self.readings.len() || answering.iter().any(|it| it.halted.is_some()) {
+            Coverage::Partial
+        } else {
+            Coverage::Complete
+        };
+
+        let receivers = answering.iter().flat_map(|health| health.receivers.iter().flatten());
+        let bounded = |receiver: &AlertReceiver| AlertReceiver {
+            name: api::name::one_line(&receiver.name, MAX_NAME_CHARS),
+            is_alertmanager: receiver.is_alertmanager,
+        };
+        AlertingSetup { coverage, receivers: receivers.map(bounded).collect() }
     }
 
     /// The daemon that should get an order to pause or resume, which it relays to the others.
@@ -204,14 +227,14 @@ impl<'a> Selection<'a> {
         self.is_action(record) || self.primary_plan_ids.contains(&record.id) || self.keeps_observation(record)
     }
 
-    /// Whether the record belongs to an operator's order, or to a plan on which this daemon has acted.
+    /// Whether the record belongs to an operator's order, to an alert, or to a plan on which this daemon has acted.
     fn is_action(&self, record: &AuditRecord) -> bool {
         // Every daemon records that it has seen a fault, and that an operator has taken it over (`acknowledged`). So
         // these records always count as observations.
         if matches!(record.phase.as_str(), "seen" | "acknowledged") {
             return false;
         }
-        !record.by.is_empty() || self.acted_plan_ids.contains(&record.id)
+        !record.by.is_empty() || record.alert.is_some() || self.acted_plan_ids.contains(&record.id)
     }
 
     /// An observation is kept if it is recent, if this daemon was the primary observer at that time, and if it does
@@ -349,6 +372,26 @@ mod tests {
         };
         let told = merge(&[paused("a", "", 11), paused("b", "ada", 10)]).records;
         assert_eq!(Vec::from_iter(told.iter().map(|record| record.by.as_str())), ["ada"]);
+    }
+
+    #[test]
+    fn the_alerts_of_every_daemon_are_kept_and_a_gap_is_known() {
+        let mut readings = Vec::from(["a", "b"].map(daemon_of));
+        assert_eq!(AuditFeed::new(readings.clone()).alerting().coverage, Coverage::EarlierRelease);
+
+        for reading in &mut readings {
+            let alert = json!({"kind": "deadlock", "nodes": [], "event": "any"});
+            let record =
+                json!({"at": reading.at, "phase": "config", "detail": reading.contact.url, "alert": alert});
+            let daemon = Arc::make_mut(reading.answers.as_mut().unwrap());
+            daemon.records = vec![AuditRecord::read(&record)];
+            daemon.health.as_mut().unwrap().receivers = Some(Vec::new());
+        }
+        assert_eq!(merge(&readings).records.len(), 2);
+        assert_eq!(AuditFeed::new(readings.clone()).alerting().coverage, Coverage::Complete);
+
+        readings[1].failure = Some("no answer".into());
+        assert_eq!(AuditFeed::new(readings).alerting().coverage, Coverage::Partial);
     }
 
     #[test]

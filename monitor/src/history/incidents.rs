@@ -77,6 +77,7 @@ fn incident_of_finding(past: PastFinding) -> Option<IncidentRecord> {
     record.end(ended_at, IncidentOutcome::Resolved);
     // That release did not record the service's state, so all of the incident's time counts as unobserved.
     record.impact.unobserved_seconds = seconds_between(past.since, ended_at);
+    record.alerts = None;
     Some(record)
 }
 
@@ -242,7 +243,7 @@ pub(super) struct Timeline {
 }
 
 /// Builds an incident's timeline. It has the incident's own entries, the entries of that time that belong to no
-/// incident, the cluster's events of that time, and the changes that the record lists.
+/// incident, the cluster's events of that time, and the alerts and changes that the record lists.
 pub(super) fn timeline(
     connection: &Connection,
     record: &IncidentRecord,
@@ -263,6 +264,7 @@ pub(super) fn timeline(
     let is_truncated = timeline.len() == 2 * END_LINES || events.len() == 2 * END_LINES;
     timeline.extend(events.into_iter().rev().map(entry_of_event));
 
+    timeline.extend(crate::incidents::told::timeline_entries(record));
     crate::change_log::add_to_timeline(&mut timeline, &record.changes);
     crate::change_log::drop_repeated_orders(&mut timeline);
     // Within one millisecond, a change of the service's state comes after the other entries.

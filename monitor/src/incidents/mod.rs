@@ -10,6 +10,7 @@
 //!
 //! Invariant: only the ledger's rules decide how ids are made and when records are reopened.
 
+mod alerts;
 pub mod availability;
 mod blackout;
 pub(crate) mod divergences;
@@ -23,7 +24,9 @@ mod recorder;
 mod repairs;
 #[cfg(test)]
 mod tests;
+pub mod told;
 
+pub use alerts::{AlertingSetup, Coverage, IncidentAlerts};
 pub use blackout::AbruptEnd;
 pub use recorder::{Inputs, MAX_RECENT, Recorder};
 
@@ -37,6 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use triage::account::Account;
 use triage::changes;
+use triage::evidence::alerting::Trigger;
 use triage::evidence::cluster_view::ServiceState;
 use triage::ledger::identity::{self, Subject};
 use triage::{Cause, ClusterView, FaultKind, Finding, Severity};
@@ -114,6 +118,12 @@ pub struct IncidentRecord {
     pub drill: Option<String>,
     /// For a divergence, the data that differed. Each node saved its comparison before it was repaired.
     pub divergences: Vec<Divergence>,
+    /// Who was told. None if an earlier version of Holdfast recorded the incident.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alerts: Option<IncidentAlerts>,
+    /// What set off the last step of its repair. None if no daemon has taken a step, or if that daemon did not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trigger: Option<Trigger>,
 }
 
 /// What clients lost in an incident.
@@ -158,6 +168,8 @@ impl IncidentRecord {
             trace_ids: Vec::new(),
             drill: None,
             divergences: Vec::new(),
+            alerts: Some(IncidentAlerts::default()),
+            trigger: None,
         };
         record.update_from_finding(finding);
         record
@@ -233,6 +245,8 @@ pub enum EntryKind {
     Operator,
     /// Something was installed, edited or ordered.
     Change,
+    /// An alert was sent or routed. Such a line is never stored, because earlier releases don't know this kind.
+    Alert,
 }
 
 /// A line of a timeline.

@@ -21,7 +21,9 @@ use super::impact::{ImpactMeter, Refusals};
 use super::log_capture::LogCapture;
 use super::naming::NamingState;
 use super::repairs::KnownEntries;
-use super::{Changes, EntryKind, IncidentOutcome, IncidentRecord, MARGIN, NodeLine, TimelineEntry};
+use super::{
+    AlertingSetup, Changes, EntryKind, IncidentOutcome, IncidentRecord, MARGIN, NodeLine, TimelineEntry,
+};
 use crate::daemon::Daemon;
 use api::divergence::Divergence;
 use api::run::RunRecord;
@@ -49,6 +51,8 @@ const MAX_NOTES: usize = 40;
 pub struct Inputs<'a> {
     /// The recovery daemon's last answer, if it answers.
     pub daemon: Option<&'a Daemon>,
+    /// The daemons' receivers, and whether all daemons record their alerts.
+    pub alerting: AlertingSetup,
     /// Log lines since the last round.
     pub lines: Vec<NodeLine>,
     /// What operators did on the pages since the last round.
@@ -261,6 +265,7 @@ impl Recorder {
         }
         let blackout_outage = self.track_blackout(view, inputs.runs);
         self.record_unexplained_outages(at);
+        self.record_alerting_setup(&inputs.alerting, at);
 
         // End the records that are over, and collect the records and spans to save.
         let is_save_due =

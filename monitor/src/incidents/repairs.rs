@@ -84,6 +84,9 @@ impl Recorder {
                 for event in daemon.records.iter().rev() {
                     self.record_event(event);
                 }
+                for alert in daemon.records.iter().rev().filter_map(|event| event.alert.as_ref()) {
+                    self.record_alert(alert);
+                }
             }
             None => self.record_check_ins(view),
         }
@@ -207,8 +210,21 @@ impl Recorder {
         let finding = finding_of(event, kind, at);
         let Some(index) = self.find_or_open_for_event(event, &finding, at) else { return };
         self.update_from_event(index, event, &finding, at);
+        self.record_trigger(index, event, at);
         self.entries.push(entry.for_incident(&self.tracked[index].record));
         self.follow_repair(index, event, kind, at);
+    }
+
+    /// Notes what set the event's step off, unless the step before it had the same trigger.
+    fn record_trigger(&mut self, index: usize, event: &AuditRecord, at: Timestamp) {
+        let record = &mut self.tracked[index].record;
+        if let Some(trigger) = &event.trigger
+            && record.trigger != event.trigger
+        {
+            record.trigger = Some(trigger.clone());
+            let entry = TimelineEntry::new(at, EntryKind::Repair, format!("Triggered by {trigger}"));
+            self.entries.push(entry.for_incident(record));
+        }
     }
 
     /// Finds the record of the event's incident, or opens one if the event is important enough.

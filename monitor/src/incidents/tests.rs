@@ -1,3 +1,4 @@
+mod alerts;
 mod blackouts;
 
 use super::*;
@@ -21,6 +22,7 @@ struct Watch {
     second: u32,
     audit: Vec<Value>,
     lines: Vec<NodeLine>,
+    alerting: AlertingSetup,
 }
 
 impl Watch {
@@ -48,6 +50,7 @@ impl Watch {
             second,
             audit,
             lines: Vec::new(),
+            alerting: AlertingSetup::default(),
         }
     }
 
@@ -73,7 +76,12 @@ impl Watch {
             };
             let incidents = self.recorder.record_round(
                 &round,
-                Inputs { daemon: Some(&daemon), lines: std::mem::take(&mut self.lines), ..Inputs::default() },
+                Inputs {
+                    daemon: Some(&daemon),
+                    alerting: self.alerting.clone(),
+                    lines: std::mem::take(&mut self.lines),
+                    ..Inputs::default()
+                },
             );
             self.history.record(Record {
                 cluster_at: None,

@@ -10,6 +10,7 @@ use super::format::{counted, grouped, moment};
 use super::incidents::{href, row, seconds};
 use super::{HistoryAnswer, PageModel, Range, button, charts, help, logs, node_href, words};
 use crate::config::{Links, TRACE_ID};
+use crate::incidents::told::{self, Reach};
 use crate::incidents::{EntryKind, IncidentRecord, IncidentReport, MARGIN, TimelineEntry};
 use api::divergence::Divergence;
 use jiff::Timestamp;
@@ -19,7 +20,7 @@ use triage::evidence::cluster_view::ServiceState;
 use triage::evidence::daemon_api::Plan;
 use triage::evidence::report::{Span, seconds_between, shorten};
 use web::fragments::{AccountRows, Button, Mark, Step, Tone};
-use web::incidents::{DivergenceTable, IncidentPage, Story, TimelineRow};
+use web::incidents::{DivergenceTable, IncidentPage, Story, TimelineRow, Told, ToldRow};
 use web::pages::NavSection;
 
 /// The actions on a daemon's plan. `back` is the page that they return to.
@@ -166,6 +167,7 @@ pub(super) fn timeline_row(entry: &TimelineEntry, now: Timestamp) -> TimelineRow
         EntryKind::SelfRepair => (Tone::Good, "self-repair"),
         EntryKind::Operator => (Tone::Warn, "operator"),
         EntryKind::Change => (Tone::Idle, "change"),
+        EntryKind::Alert => (Tone::Idle, "alert"),
     };
     TimelineRow {
         at: moment(entry.at, now),
@@ -260,6 +262,30 @@ fn shared_outage(model: &PageModel, record: &IncidentRecord) -> Option<String> {
     })
 }
 
+/// Who was told about the incident, and what set its repair off.
+pub(super) fn who_was_told(record: &IncidentRecord) -> Told {
+    let tone = |reach| match reach {
+        Reach::Told => Tone::Good,
+        Reach::Nobody => Tone::Warn,
+        Reach::NotNeeded | Reach::Unknown => Tone::Idle,
+    };
+    let row = |line: told::Line| ToldRow {
+        at: moment(line.at, record.started_at),
+        message: line.message,
+        receiver: line.receiver,
+        result: Mark::new(tone(line.reach), line.result),
+        senders: line.senders.join(", "),
+    };
+
+    let answer = told::answer(record);
+    Told {
+        answer: Mark::new(tone(answer.reach), answer.text),
+        rows: told::lines(record).into_iter().map(row).collect(),
+        caveats: answer.caveats.join(" "),
+        trigger: told::trigger_sentence(record),
+    }
+}
+
 pub(super) fn story(model: &PageModel, report: &IncidentReport) -> Story {
     let record = &report.record;
     let now = model.view.at;
@@ -271,6 +297,7 @@ pub(super) fn story(model: &PageModel, report: &IncidentReport) -> Story {
         runs: record.impact.runs_delayed.iter().copied().collect(),
         divergences: record.divergences.iter().map(divergence_table).collect(),
         timeline: report.timeline.iter().map(|entry| timeline_row(entry, record.started_at)).collect(),
+        told: who_was_told(record),
         truncated: report.truncated,
         evidence: record.evidence.clone(),
     }

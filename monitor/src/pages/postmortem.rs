@@ -1,13 +1,13 @@
 //! PURE. An incident as Markdown: the draft of a postmortem.
 
-use super::incident::{divergence_table, remarks, timeline_row};
+use super::incident::{divergence_table, remarks, timeline_row, who_was_told};
 use super::incidents::row;
-use crate::incidents::IncidentReport;
+use crate::incidents::{IncidentRecord, IncidentReport};
 use jiff::Timestamp;
 use program::text::{Part, begins_link, parts};
 use triage::Severity;
 use triage::account::Account;
-use triage::account::message::{Label, Message, Row, step_label};
+use triage::account::message::{Label, Message, Row, all_changes, step_label};
 
 /// The most characters of a table cell, a paragraph or a command.
 const CELL_CHARS: usize = 2_000;
@@ -80,7 +80,9 @@ fn table<const N: usize>(columns: [&str; N], rows: impl IntoIterator<Item = [Str
 fn account_list(account: &Account, has_ended: bool) -> String {
     let item = |row: &Row| {
         let is_step = matches!(row.label, Label::DoThis | Label::IfNeeded);
-        let lines = row.lines.iter().map(|line| if is_step { instruction(line) } else { plain(line) });
+        // A message lists only the first changes, and refers to the incident's page for the others.
+        let all_lines = if row.label == Label::Changed { all_changes(account) } else { row.lines.clone() };
+        let lines = all_lines.iter().map(|line| if is_step { instruction(line) } else { plain(line) });
         format!("- **{}:** {}", row.label.as_str(), Vec::from_iter(lines).join("; "))
     };
 
@@ -97,6 +99,23 @@ fn account_list(account: &Account, has_ended: bool) -> String {
         |row: &&Row| was_left_to_operator || !matches!(row.label, Label::Repair | Label::IfNeeded);
     let items = Vec::from_iter(message.rows.iter().filter(still_matters).map(item));
     format!("While the incident was open, Holdfast said:\n\n{}", items.join("\n"))
+}
+
+/// The blocks of the section about the incident's alerts.
+fn told_section(record: &IncidentRecord) -> Vec<String> {
+    let told = who_was_told(record);
+    let answer = format!("{} {}", told.answer.text, told.caveats);
+    let mut blocks = vec!["## Who was told".to_owned(), paragraph(&answer.replace('`', ""))];
+
+    if !told.rows.is_empty() {
+        let rows = told.rows.into_iter();
+        blocks.push(table(
+            ["UTC", "Message", "Receiver", "Result", "Sent from"],
+            rows.map(|row| [row.at.text, row.message, row.receiver, row.result.text, row.senders]),
+        ));
+    }
+    blocks.extend(told.trigger.as_deref().map(paragraph));
+    blocks
 }
 
 /// The whole draft. It ends with empty sections for the author to fill in.
@@ -134,6 +153,8 @@ pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
                 .map(|text| format!("The operator's instruction: {}", instruction(text))),
         ),
     }
+
+    blocks.extend(told_section(record));
 
     for divergence in record.divergences.iter().map(divergence_table) {
         blocks.extend([

@@ -135,7 +135,8 @@ pub fn start(
         program::private::folder(&folder).map_err(|e| RecoveryError::file("can't create", &folder, e))?;
     }
 
-    shared.published.write().receivers = receivers.iter().map(|receiver| receiver.recorded_as.clone()).collect();
+    shared.published.write().receivers =
+        receivers.iter().map(|receiver| receiver.recorded_as.clone()).collect();
     for receiver in receivers {
         if receiver.channel.is_webhook() {
             shared.published.write().webhook = Some(receiver.name.clone());

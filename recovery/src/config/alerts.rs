@@ -190,7 +190,10 @@ mod tests {
             ("http://chat:8065/s3cret", "chat"),
             ("http://192.0.2.1:9095/s3cret", "192.0.2.1"),
         ] {
-            assert_eq!(AlertsConfig::default().name_of_webhook(&url.parse().unwrap()), format!("webhook at {place}"));
+            assert_eq!(
+                AlertsConfig::default().name_of_webhook(&url.parse().unwrap()),
+                format!("webhook at {place}")
+            );
         }
 
         for (name, error_count) in [("#ops", 0), (" ", 1), ("a\nb", 1), ("https://hooks.example/s3cret", 1)] {

@@ -69,7 +69,12 @@ impl Triggers {
     }
 
     /// Follows a round's plans, and gives each record of a step its trigger, unless the record has one.
-    pub(super) fn assign(&mut self, decision: &mut Decision, history: &IncidentHistory, looked_for: &Trigger) {
+    pub(super) fn assign(
+        &mut self,
+        decision: &mut Decision,
+        history: &IncidentHistory,
+        looked_for: &Trigger,
+    ) {
         let ordered_by = self.ordered_by.take();
         let mut earlier = std::mem::take(&mut self.plans);
 

@@ -112,7 +112,9 @@ impl MessageKind {
 pub enum DeliveryOutcome {
     Accepted,
     /// The receiver answered with this HTTP status, which is no success.
-    Refused { status: u16 },
+    Refused {
+        status: u16,
+    },
     /// No connection came about, or it broke.
     Unreachable,
     /// The daemon did not accept the receiver's certificate.
@@ -222,7 +224,9 @@ impl Routing {
             }
         };
         match self.state {
-            RoutingState::Active if self.receivers.is_empty() => "routed to no receiver for people".to_owned(),
+            RoutingState::Active if self.receivers.is_empty() => {
+                "routed to no receiver for people".to_owned()
+            }
             RoutingState::Active => {
                 format!("routed to {}", Vec::from_iter(self.receivers.iter().map(describe)).join(", "))
             }

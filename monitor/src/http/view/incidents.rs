@@ -3,7 +3,7 @@
 use super::{bad_address, chart_history, last_round, message, not_found, or_answer, page};
 use crate::history::HistoryError;
 use crate::http::{Route, html_page};
-use crate::incidents::IncidentReport;
+use crate::incidents::{IncidentReport, told};
 use crate::pages::{Range, Subject, incident, incidents, postmortem};
 use crate::shared::Shared;
 use api::{ErrorCode, Problem};
@@ -98,8 +98,19 @@ async fn export(shared: &Shared, id: String, write: impl FnOnce(IncidentReport) 
     }
 }
 
+/// An incident's report, with the answer that its page gives.
+#[derive(serde::Serialize)]
+struct JsonReport {
+    who_was_told: told::Answer,
+    #[serde(flatten)]
+    report: IncidentReport,
+}
+
 async fn json(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
-    export(&shared, id, |report| Json(report).into_response()).await
+    export(&shared, id, |report| {
+        Json(JsonReport { who_was_told: told::answer(&report.record), report }).into_response()
+    })
+    .await
 }
 
 async fn markdown(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {

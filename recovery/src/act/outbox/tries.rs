@@ -169,7 +169,10 @@ mod tests {
 
         assert_eq!(records.len(), 6);
         assert_eq!(records[5], "page to AM: refused with HTTP 503, after 1024 tries");
-        assert_eq!(try_at(&mut outbox, &[], 1_440, Accepted), ["late notice to AM: accepted, after 1440 tries"]);
+        assert_eq!(
+            try_at(&mut outbox, &[], 1_440, Accepted),
+            ["late notice to AM: accepted, after 1440 tries"]
+        );
     }
 
     #[test]
@@ -178,7 +181,8 @@ mod tests {
         let mut outbox = Outbox::default();
         let outcomes = [Accepted, Unreachable].into_iter().cycle();
 
-        let counts = (1..1_440).zip(outcomes).map(|(minute, it)| try_at(&mut outbox, &open, minute, it).len());
+        let counts =
+            (1..1_440).zip(outcomes).map(|(minute, it)| try_at(&mut outbox, &open, minute, it).len());
 
         assert_eq!(counts.sum::<usize>(), MAX_RECORDS as usize);
         assert_eq!(try_at(&mut outbox, &[], 1_440, Accepted), ["all-clear to AM: accepted"]);
