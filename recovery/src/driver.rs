@@ -434,6 +434,7 @@ impl Driver {
         let generation = self.audit.history().generation.max(self.shared.published.read().generation) + 1;
         let (mut decision, report) = self.decide(&observation, generation);
         self.publish_deferral();
+        self.credit_awaited_alert(&mut decision.records);
         self.triggers.assign(&mut decision, self.audit.history(), &looked_for);
         let has_new_incident_id = self.shared.published.read().lacks_an_id_of(&decision.plans);
 

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The alert that the shipped rules fire at the first sign of trouble.
-const WAKE_UP: &str = "HoldfastWakeUp";
+pub(crate) const WAKE_UP: &str = "HoldfastWakeUp";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an Alertmanager may take to list its alerts.
 const QUERY_LIMIT: Duration = Duration::from_secs(3);

@@ -2,10 +2,13 @@
 //! audit. Only the drill of Alertmanager changes a decision; see [`crate::decide::deferral`].
 
 use super::Driver;
+use crate::act::alert_path::WAKE_UP;
 use crate::audit::record::{DAEMON, Phase, Record};
+use crate::decide::deferral::{DeferralEnd, DeferralState};
 use crate::decide::step::Outcome;
 use api::drill::Drill;
-use triage::ClusterView;
+use triage::evidence::alerting::Trigger;
+use triage::{Cause, ClusterView};
 
 impl Driver {
     /// Records a drill that has begun, and starts or ends its test alert. Passes an awaited alert on to the tracker.
@@ -35,6 +38,20 @@ impl Driver {
     pub(super) fn publish_deferral(&self) {
         let alertmanagers = self.shared.test_alert.alertmanagers();
         self.shared.alert_path.follow(self.tracker.deferral(), self.cluster_label.as_ref(), alertmanagers);
+    }
+
+    /// Names Alertmanager as the trigger of the steps that have waited for its alert.
+    pub(super) fn credit_awaited_alert(&self, records: &mut [Record]) {
+        let Some(deferral) = self.tracker.deferral() else { return };
+        if !matches!(deferral.state, DeferralState::Ended(DeferralEnd::Alert { .. })) {
+            return;
+        }
+
+        for record in records.iter_mut().filter(|record| record.phase == Phase::Intent) {
+            if record.cause == Some(Cause::Hung) && record.nodes == [deferral.drill.node.as_str()] {
+                record.trigger = Some(Trigger::Alertmanager { alert: WAKE_UP.to_owned() });
+            }
+        }
     }
 
     /// Tells the drill's command if this record reports the verified repair of its fault.

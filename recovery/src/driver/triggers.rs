@@ -95,9 +95,10 @@ impl Triggers {
             self.plans.insert(plan.id.clone(), KnownPlan { trigger, was_held, retried_ms });
         }
 
-        for record in &mut decision.records {
-            if record.phase == Phase::Intent && record.trigger.is_none() {
-                record.trigger = self.plans.get(&record.id).map(|known| known.trigger.clone());
+        for record in decision.records.iter_mut().filter(|record| record.phase == Phase::Intent) {
+            if let Some(known) = self.plans.get_mut(&record.id) {
+                // A trigger that the record has already also holds for the plan's later steps.
+                known.trigger = record.trigger.get_or_insert_with(|| known.trigger.clone()).clone();
             }
         }
     }
