@@ -6,6 +6,8 @@ import secrets
 import sys
 import tarfile
 import tempfile
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
@@ -232,11 +234,70 @@ def round_trip(cluster: Cluster, released: Path, python: Path) -> None:
     run_suites(cluster, python)
 
 
+def serve_webhook(statuses: list[str]) -> str:
+    """Starts a webhook that appends the status of each message to `statuses`, and returns its URL."""
+
+    class Webhook(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            statuses.append(json.loads(self.rfile.read(int(self.headers["content-length"])))["status"])
+            self.send_response(204)
+            self.end_headers()
+
+    server = HTTPServer(("127.0.0.1", 0), Webhook)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return f"http://127.0.0.1:{server.server_port}/s3cret"
+
+
+def alerts(cluster: Cluster, released: Path) -> None:
+    """The released daemon and monitor open the records of alerts, and continue an incident that has some."""
+    current = cluster.programs
+    statuses: list[str] = []
+    cluster.configure("recovery", alerts={"webhook_url": serve_webhook(statuses)})
+
+    def restart(name: str, programs: Path) -> None:
+        cluster.stop(name)
+        cluster.programs = programs
+        cluster.serve(name)
+
+    def audit() -> list[Any]:
+        return list(cluster.ask("recovery", "/api/audit")["records"])
+
+    # The released monitor follows a new daemon that alerts.
+    cluster.programs = released
+    cluster.serve(*NODES, "monitor")
+    cluster.programs = current
+    cluster.serve("recovery")
+    cluster.ask("recovery", "/api/brake", {"on": True, "why": "a person is to be told"})
+    cluster.kill("node-1")
+    sent = until("the record of an alert", lambda: [record for record in audit() if "alert" in record])[0]
+    incident = f"/api/incidents/{sent['incident']}"
+    until("the daemon's steps", lambda: "Held back" in json.dumps(cluster.ask("monitor", incident)["timeline"]))
+
+    # The new monitor adds the alert to that incident, but knows that it may have missed others.
+    restart("monitor", current)
+    until("the alert to show", lambda: cluster.ask("monitor", incident)["who_was_told"]["reach"] == "told")
+    assert cluster.ask("monitor", incident)["alerts"]["coverage"] == "earlier_release"
+    written = audit()
+    assert "s3cret" not in json.dumps([written, cluster.ask("monitor", incident)])
+
+    # The released daemon finds no damage in the audit, and knows from the outbox that it owes only the all-clear.
+    restart("monitor", released)
+    restart("recovery", released)
+    assert_contains(written, audit()[: len(written)], "audit")
+    assert not any("damage" in record for record in audit())
+    cluster.serve("node-1")
+    until("the all-clear", lambda: "resolved" in statuses)
+    assert statuses == ["firing", "resolved"], statuses
+    until("the incident's end", lambda: cluster.ask("monitor", incident)["ended_at"])
+
+
 def main() -> None:
     programs, base_port, name, *folders = sys.argv[1:]
     with tempfile.TemporaryDirectory() as folder, Cluster(Path(programs), Path(folder), int(base_port)) as cluster:
         if name == "round_trip":
             round_trip(cluster, *(Path(given).resolve() for given in folders))
+        elif name == "alerts":
+            alerts(cluster, Path(folders[0]).resolve())
         else:
             {check.__name__: check for check in (new_cluster, finalizing, roles, disasters)}[name](cluster)
 

@@ -168,6 +168,12 @@ mod slow {
         check_going_back("round_trip", &[released, python]);
     }
 
+    #[test]
+    fn the_previous_release_opens_the_records_of_alerts() {
+        let Some(released) = released_programs(PREVIOUS_RELEASE) else { return };
+        check_going_back("alerts", &[released]);
+    }
+
     #[tokio::test(flavor = "multi_thread")]
     async fn a_rolling_upgrade_loses_nothing_and_alarms_no_one() {
         let Some(released) = released_programs(PREVIOUS_RELEASE) else { return };
