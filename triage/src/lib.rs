@@ -25,6 +25,7 @@ pub mod ledger;
 pub mod observer;
 pub mod protection;
 pub mod verdict;
+pub mod workers;
 
 pub use detectors::detail::Detail;
 pub use detectors::finding::{FaultKind, Finding, Severity};

@@ -206,6 +206,8 @@ fn machine(meter: &Meter, node: &Node) {
 
 /// Registers the gauges of pending tasks.
 pub fn waiting(meter: &Meter, dispatch: &Dispatch) {
+    worker_pools(meter, dispatch);
+
     let by_reason = dispatch.clone();
     gauge(meter, &metrics::TASKS_WAITING, move || {
         let waiting = by_reason.waiting_tasks();
@@ -237,6 +239,44 @@ pub fn waiting(meter: &Meter, dispatch: &Dispatch) {
         let asked_for = unplaceable.waiting_tasks().asked_for;
         asked_for.into_iter().map(|(text, n)| (n, vec![KeyValue::new("requirement", text)])).collect()
     });
+}
+
+/// Registers the gauges of each pool's slots and waiting tasks.
+fn worker_pools(meter: &Meter, dispatch: &Dispatch) {
+    let slots = dispatch.clone();
+    gauge(meter, &metrics::WORKER_POOL_SLOTS, move || {
+        by_pool(&slots, "state", |load| [("busy", load.used_slots), ("free", load.slots - load.used_slots)])
+    });
+
+    let waiting = dispatch.clone();
+    gauge(meter, &metrics::WORKER_POOL_WAITING, move || {
+        by_pool(&waiting, "reason", |load| {
+            [("free_slot", load.waiting_for_slot.tasks), ("other", load.waiting_otherwise.tasks)]
+        })
+    });
+
+    let longest = dispatch.clone();
+    gauge_f64(meter, &metrics::WORKER_POOL_LONGEST_WAIT, move || {
+        by_pool(&longest, "reason", |load| {
+            [("free_slot", &load.waiting_for_slot), ("other", &load.waiting_otherwise)]
+                .map(|(reason, waiting)| (reason, waiting.longest_ms as f64 / 1000.0))
+        })
+    });
+}
+
+/// Two series for each pool. `values` gives each one's value of the label `key`, and its measurement.
+fn by_pool<T>(
+    dispatch: &Dispatch,
+    key: &'static str,
+    values: impl Fn(&api::pool::PoolLoad) -> [(&'static str, T); 2],
+) -> Vec<(T, Vec<KeyValue>)> {
+    let mut series = Vec::new();
+    for (pool, load) in dispatch.pools_if_leading() {
+        for (label, value) in values(&load) {
+            series.push((value, vec![KeyValue::new("pool", pool.clone()), KeyValue::new(key, label)]));
+        }
+    }
+    series
 }
 
 /// Registers the gauges of bad workers, holds and stalls, and the count of runs with and without a verdict.

@@ -19,7 +19,7 @@
 //! are in neither.
 
 use super::tasks::Task;
-use api::task::Requirements;
+use api::task::{MAX_PRIORITY, Requirements};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::btree_set::Iter;
@@ -275,6 +275,21 @@ impl Queue {
             *counts.entry(Arc::clone(&task.demand)).or_default() += 1;
         }
         counts
+    }
+
+    /// The sequence number of the first task of each priority, in each lane of the demand's class. This finds the task
+    /// that was submitted first without reading the whole class.
+    pub(crate) fn first_of_each_priority(&self, demand: &Demand) -> Vec<u64> {
+        let Some(class) = self.classes.get(demand) else { return Vec::new() };
+
+        let mut first_tasks = Vec::new();
+        for places in class.by_terms.values().flat_map(BTreeMap::values) {
+            for priority in (0..=MAX_PRIORITY).map(Reverse) {
+                let of_priority = places.range((priority, 0)..=(priority, u64::MAX));
+                first_tasks.extend(of_priority.map(|(_, seq)| *seq).find(|seq| !self.errands.contains(seq)));
+            }
+        }
+        first_tasks
     }
 
     /// The tasks in the classes that a worker could not run at all.

@@ -261,7 +261,7 @@ pub struct WorkerView {
     pub state: WorkerState,
     pub(super) registered_wall_ms: i64,
     pub(super) changed_log_ms: u64,
-    running: u32,
+    pub(super) running: u32,
     held_because: Option<String>,
 }
 

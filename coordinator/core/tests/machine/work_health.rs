@@ -2,6 +2,7 @@
 
 pub mod farm;
 mod past;
+mod pools;
 
 use api::task::TaskState::{Completed, Failed, Pending};
 use coordinator_core::command::{Command, HoldChange, Reply};

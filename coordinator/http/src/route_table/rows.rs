@@ -358,6 +358,8 @@ fn work_rows() -> Vec<Endpoint> {
         gives_work(get("/api/work", VIEW, "Bad and held workers, and work that stands still.", work::show)),
         get("/api/work/outcomes", VIEW, "Each worker's recent outcomes and last error.", work::outcomes)
             .gives::<api::outcome::WorkerOutcomes>(200, "The outcomes that this node has seen."),
+        get("/api/pools", VIEW, "Each pool's use of slots, and the tasks that wait for it.", work::pools)
+            .gives::<api::pool::Pools>(200, "The pools, as this node sees them."),
         gives_work(post(
             "/api/work/automatic_hold",
             OPERATE,

@@ -47,6 +47,10 @@ pub(crate) async fn outcomes(State(app): State<App>) -> Json<WorkerOutcomes> {
     Json(app.dispatch.worker_outcomes())
 }
 
+pub(crate) async fn pools(State(app): State<App>) -> Json<api::pool::Pools> {
+    Json(app.dispatch.pools())
+}
+
 pub(crate) async fn hold(
     State(app): State<App>,
     Extension(caller): Extension<Caller>,

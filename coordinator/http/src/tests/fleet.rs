@@ -55,6 +55,20 @@ async fn demand_counts_running_waiting_and_unsubmitted_tasks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_full_pool_shows_its_waiting_task() {
+    let live = Live::leading().await;
+    live.register("w", 1).await;
+    live.noop("runs").await;
+    live.noop("waits").await;
+    live.lease("w", 1, 10_000, &[]).await;
+
+    let pools = live.get("/api/pools").await.body;
+    assert_eq!([&pools["total"]["used_slots"], &pools["total"]["waiting_for_slot"]["tasks"]], [&json!(1); 2]);
+    assert_eq!(live.app.dispatch.pools_if_leading().len(), 1);
+    live.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_a_pending_task_is_withdrawn_and_the_progress_names_it() {
     let live = Live::leading().await;
     start_run(&live, "r", Value::Null).await;

@@ -139,6 +139,7 @@ async fn every_declared_metric_of_the_node_is_scraped() {
         "holdfast_workers_held",
         "holdfast_workers_failing",
         "holdfast_workers_slowest",
+        "holdfast_worker_pool",
         "holdfast_tasks_unplaceable",
         "holdfast_tasks_failed",
     ];

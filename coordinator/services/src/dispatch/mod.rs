@@ -44,7 +44,7 @@ use coordinator_core::machine::{Backlog, LeaseView, Waiting, WorkerStatus};
 use coordinator_node::{Node, NodeError, RaftView};
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
@@ -380,6 +380,19 @@ impl Dispatch {
         let log_ms = self.node().machine().log_ms();
         let now_log_ms = self.now_log_ms(log_ms);
         self.node().machine().backlog(now_log_ms)
+    }
+
+    /// The use of slots and the waiting tasks of each pool.
+    pub fn pools(&self) -> api::pool::Pools {
+        let log_ms = self.node().machine().log_ms();
+        let now_log_ms = self.now_log_ms(log_ms);
+        let survey = self.node().machine().pool_survey(now_log_ms);
+        survey.pools()
+    }
+
+    /// The load of each pool. Empty unless this node leads.
+    pub fn pools_if_leading(&self) -> BTreeMap<String, api::pool::PoolLoad> {
+        if leads(&self.node().view()) { self.pools().pools } else { BTreeMap::new() }
     }
 
     /// The number of waiting lease calls.

@@ -42,6 +42,7 @@ pub mod outcome;
 pub mod past;
 pub mod performance;
 pub mod pod;
+pub mod pool;
 pub mod probe;
 pub mod protection;
 pub mod relay;

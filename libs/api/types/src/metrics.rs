@@ -146,6 +146,9 @@ metrics! {
     TASK_RUN_TIME = Histogram "holdfast.task.run.time" "s" ["type"] "From assignment to the accepted result.", WORK;
     WORKERS = Gauge "holdfast.workers" "{worker}" ["state"] "Workers by state.";
     WORKER_SLOTS = Gauge "holdfast.workers.slots" "{slot}" ["state"] "Slots of the workers that run: busy, free.";
+    WORKER_POOL_SLOTS = Gauge "holdfast.worker_pool.slots" "{slot}" ["pool", "state"] "On the leader: the busy and the free slots of the workers in service, by their labels. There are 16 pools at most, and the smallest count as `other`.";
+    WORKER_POOL_WAITING = Gauge "holdfast.worker_pool.waiting" "{task}" ["pool", "reason"] "On the leader: the tasks that wait for each pool, by reason: free_slot, or other if slots are free. A task that several pools could take counts in each.";
+    WORKER_POOL_LONGEST_WAIT = Gauge "holdfast.worker_pool.longest_wait" "s" ["pool", "reason"] "On the leader: for how long the oldest task that waits for each pool has waited, by reason: free_slot, or other if slots are free.";
     WORKERS_HELD = Gauge "holdfast.workers.held" "{worker}" ["worker"] "1 for each worker that is held back because it could not run what others ran; twenty at most.";
     WORKERS_FAILING = Gauge "holdfast.workers.failing" "{task}" ["worker"] "For each worker that is confirmed to fail what its peers pass: how many failed tasks count against it; twenty workers at most.";
     WORKER_HOLDS = Gauge "holdfast.workers.holds" "{worker}" ["reason"] "Held workers by reason: operator, suspected (it does worse than its peers), confirmed.";
