@@ -44,7 +44,12 @@ pub struct ListedWorker<'a> {
 impl ListedWorker<'_> {
     /// The worker's state for people, which is more exact than the one on the wire.
     pub fn state_in_words(&self) -> &'static str {
-        if self.health == WorkerHealth::Replaced { "lost, replaced" } else { self.record.state.as_str() }
+        match (self.health, self.record.state) {
+            (WorkerHealth::Replaced, _) => "lost, replaced",
+            (WorkerHealth::Bad | WorkerHealth::Failing, WorkerState::Active) => "active, failing",
+            (WorkerHealth::Bad | WorkerHealth::Failing, WorkerState::Busy) => "busy, failing",
+            (_, state) => state.as_str(),
+        }
     }
 }
 

@@ -84,6 +84,7 @@ pub const OF_COMMANDS: &[Example] = &[
     example("Run one task on each processor of this host", "holdfast worker --slots auto --coordinators host1.example.com:8080"),
     example("Offer this host to tasks that need a GPU", "holdfast worker --labels gpu=a100"),
     example("List the workers", "holdfast workers list"),
+    example("List the GPU workers that need attention", "holdfast workers list --state troubled --find gpu=yes"),
     example("Give a worker no new tasks", "holdfast workers hold build-3 --why 'its disk is full'"),
     example("Give it tasks again", "holdfast workers release build-3"),
     example("Keep giving tasks to workers on which they often fail", "holdfast workers auto-hold off"),
