@@ -87,7 +87,7 @@ fn series() -> Vec<(&'static str, Option<String>, Option<String>)> {
     let mut series = Vec::new();
     for metric in metric::ALL {
         match metric.scope {
-            Scope::Cluster | Scope::Monitor => series.push((metric.name, None, None)),
+            Scope::Cluster | Scope::Monitor | Scope::Pool => series.push((metric.name, None, None)),
             Scope::Node => series.extend((1..=NODES).map(|n| (metric.name, name(n), None))),
             Scope::Peer => {
                 for from in 1..=NODES {

@@ -22,6 +22,7 @@ pub mod journal;
 pub mod last_lines;
 pub mod metrics;
 pub mod pages;
+mod pools;
 pub mod rounds;
 mod safeguards;
 pub mod self_check;

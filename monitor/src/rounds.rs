@@ -216,14 +216,10 @@ pub(crate) async fn run(
         let mut incident_changes = record_incidents(shared, &mut recorder, &round);
         incident_changes.entries.extend(cluster_history.changes.add_reported(&round.view.changes));
         let cluster_at = time_for_retention(&mut clocks, &round.view, monitor_started.elapsed());
-        shared.history.record(history_record(
-            &mut sampling,
-            &round,
-            cluster_at,
-            took,
-            late,
-            incident_changes,
-        ));
+        let mut record = history_record(&mut sampling, &round, cluster_at, took, late, incident_changes);
+        let pools = shared.unrecorded_pools.lock().take();
+        record.samples.extend(pools.iter().flat_map(crate::history::pools::samples));
+        shared.history.record(record);
 
         // Check the monitor itself.
         let (rounds, dropped_rounds) = timing.count_round(late, config.interval);

@@ -164,6 +164,7 @@ impl Service {
         tokio::spawn(last_lines::follow(shared.clone()));
         tokio::spawn(crate::incidents::divergences::follow(shared.clone()));
         tokio::spawn(view::runs::follow_newest(shared.clone()));
+        tokio::spawn(end.clone().run_until_cancelled_owned(crate::pools::follow(shared.clone())));
 
         // The result is `Some` only if the web server ended before the shutdown was noticed.
         let server_result = tokio::select! {

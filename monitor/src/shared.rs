@@ -45,6 +45,8 @@ pub struct Shared {
     pub actions: crate::actions::Actions,
     /// Comparisons of diverged nodes' data, which the next round adds to the incident records.
     pub divergences: parking_lot::Mutex<Vec<api::divergence::Divergence>>,
+    /// The latest load of the pools of workers, which the next round adds to the history.
+    pub unrecorded_pools: parking_lot::Mutex<Option<api::pool::Pools>>,
     /// The addresses of the daemons and of the metrics endpoints. `None` until the daemons were first asked.
     pub directory: RwLock<Option<crate::directory::Directory>>,
     /// The result of the latest round.
@@ -79,6 +81,7 @@ impl Shared {
             last_lines: LastLines::default(),
             actions,
             divergences: Default::default(),
+            unrecorded_pools: Default::default(),
             directory: RwLock::default(),
             latest_model: RwLock::default(),
             last_round_at: RwLock::new(Instant::now()),

@@ -181,7 +181,8 @@ mod tests {
         let ids = ["a", "b", "c", "d", "e", "f", "g"];
         let workers = Vec::from_iter(ids.into_iter().zip(states).map(|(id, state)| worker(id, state, "1")));
         let work = from_value(json!({"bad_workers": [{"worker_id": "g"}]})).unwrap();
-        let outcomes = json!({"workers": {"c": {"counts": {"failed": 9}}, "d": {"counts": {"not_started": 3}}}});
+        let outcomes =
+            json!({"workers": {"c": {"counts": {"failed": 9}}, "d": {"counts": {"not_started": 3}}}});
         let outcomes = from_value(outcomes).unwrap();
         let pools = from_value(json!({"replaced_workers": ["a"]})).unwrap();
 

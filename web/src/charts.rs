@@ -120,6 +120,8 @@ pub struct RangePicker {
     pub ranges: Vec<Choice>,
     /// The start and the end, as values for the form's inputs; empty if the range reaches up to now.
     pub window: (String, String),
+    /// The name and the value of each other field of the page's address that the form passes on.
+    pub kept_fields: Vec<(&'static str, String)>,
 }
 
 /// What stands in the place of the charts when there is nothing to draw.

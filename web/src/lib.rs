@@ -27,5 +27,6 @@ pub mod runs;
 pub mod timeline;
 pub mod topology;
 pub mod trend;
+pub mod workers;
 
 pub use assets::{ASSETS, Asset, asset, fingerprint};

@@ -1,4 +1,4 @@
-//! The lists that the monitor fetches from the nodes for one request: tasks, workers and log lines.
+//! The lists that the monitor fetches from the nodes for one request: tasks and log lines.
 //!
 //! The filters and notes that other lists share are here too.
 
@@ -142,52 +142,6 @@ pub struct Task {
     pub outputs_empty: String,
     /// The label and the address of each link to more information.
     pub related_links: Vec<(String, String)>,
-}
-
-/// A worker in a list.
-#[derive(Debug, Clone)]
-pub struct WorkerRow {
-    pub id: String,
-    pub href: String,
-    pub state: Mark,
-    /// How many slots are in use, and how many there are.
-    pub slots: String,
-    /// The share of the slots that are in use, from 0 to 100.
-    pub percent: u8,
-    /// The task types that the worker runs.
-    pub types: String,
-    pub labels: Vec<String>,
-    /// Which tasks the worker is limited to, in words.
-    pub limit: Option<String>,
-    pub resources: String,
-    pub host: String,
-    pub registered: Moment,
-    /// When the worker last contacted the cluster.
-    pub seen: String,
-    /// What became of the worker's latest attempts.
-    pub outcomes: Option<String>,
-    /// The newest error among those attempts, and its age.
-    pub last_error: Option<String>,
-    /// Why the worker is held or counts as bad.
-    pub remark: Option<String>,
-    pub buttons: Vec<crate::fragments::Button>,
-}
-
-/// The list of workers, with its filter.
-#[derive(Debug, Clone)]
-pub struct Workers {
-    /// The links that filter the list by state.
-    pub states: Vec<Choice>,
-    pub source: Source,
-    pub rows: Vec<WorkerRow>,
-    /// A sentence that says whether bad workers are held automatically, and the button that changes the setting.
-    pub automatic_hold: Option<(&'static str, crate::fragments::Button)>,
-    /// The text that is shown if there are no rows.
-    pub empty: String,
-    /// A hint on how to get workers, which is shown with `empty`; may be empty.
-    pub empty_hint: &'static str,
-    /// How many workers are not shown.
-    pub more: usize,
 }
 
 /// A log line in a list.

@@ -1,4 +1,4 @@
-//! The [`Frame`] that all pages share, the navigation, and the pages about the cluster, nodes, tasks, workers and logs.
+//! The [`Frame`] that all pages share, the navigation, and the pages about the cluster, nodes, tasks and logs.
 //!
 //! A script keeps an open page up to date in two ways. The monitor pushes some parts of the page through an *event
 //! stream*, and the script polls for the other parts.
@@ -6,7 +6,7 @@
 use crate::charts::Charts;
 use crate::components::KeyFigure;
 use crate::fragments::{Findings, Links, Moment, Node, Nodes, Recovery, SummaryLine, Tone};
-use crate::listings::{Logs, Task, Tasks, Workers};
+use crate::listings::{Logs, Task, Tasks};
 use crate::runs::NewestRuns;
 use crate::timeline::Leadership;
 use askama::Template;
@@ -222,14 +222,6 @@ pub struct TasksPage {
 pub struct TaskPage {
     pub frame: Frame,
     pub task: Task,
-}
-
-/// The list of workers.
-#[derive(Debug, Clone, Template)]
-#[template(path = "workers_page.html")]
-pub struct WorkersPage {
-    pub frame: Frame,
-    pub workers: Workers,
 }
 
 /// The log lines of all nodes.

@@ -21,14 +21,19 @@ impl Trend {
     ///
     /// Returns `None` for fewer than two values, which show no trend.
     pub fn new(values: &[Option<f64>], label: &str) -> Option<Trend> {
+        // The top of the scale is above zero even if all values are zero, because each value is divided by it.
+        Trend::up_to(f64::MIN_POSITIVE, values, label)
+    }
+
+    /// Like [`Trend::new`], but the scale reaches at least `least_top`, so that small values look small.
+    pub fn up_to(least_top: f64, values: &[Option<f64>], label: &str) -> Option<Trend> {
         let values: Vec<Option<f64>> =
             values.iter().map(|value| value.filter(|value| is_measurement(*value))).collect();
         if values.iter().flatten().count() < 2 {
             return None;
         }
 
-        // The top of the scale is above zero even if all values are zero, because each value is divided by it.
-        let top = values.iter().flatten().copied().fold(f64::MIN_POSITIVE, f64::max);
+        let top = values.iter().flatten().copied().fold(least_top, f64::max);
         let last = (values.len() - 1) as f64;
         let vertex = |(nth, value): (usize, &Option<f64>)| {
             value.map(|value| Vertex { x: 100.0 * nth as f64 / last, y: 100.0 * (1.0 - value / top) })

@@ -93,7 +93,7 @@ test("a worker is held and released, and the automatic hold is switched", async 
   };
   assert.match(await click("hold-worker", "new disk"), /is held until you release it/);
   await page.goto(`${site.url}/workers`);
-  await page.waitForFunction(() => document.querySelector("#workers").textContent.includes("held by on-call: new disk"));
+  await page.waitForFunction(() => document.querySelector("#workers").textContent.includes("Held by on-call: new disk"));
   assert.deepEqual([...(await accessibilityFaults(page)), ...(await markupFaults(page.url()))], []);
   assert.match(await click("release-worker"), /is released/);
   assert.match(await click("disable-auto-hold"), /is off/);

@@ -112,4 +112,3 @@ async fn send_change(
     }
     Ok(())
 }
-

@@ -18,6 +18,8 @@ pub enum Scope {
     Peer,
     /// The monitor itself: one series.
     Monitor,
+    /// A pool of workers: one series each, and one for all pools together.
+    Pool,
 }
 
 /// How the values of one metric are aggregated over time.
@@ -131,6 +133,11 @@ metrics! {
     COMPLETED = "completed" "tasks/s" Cluster Rate [&[]] Some("max(rate(holdfast_tasks_completed_total{$j}[$w]))"), "Tasks completed, a second.";
     FAILED = "failed" "tasks/s" Cluster Rate [&[]] Some("max(sum by (instance) (rate(holdfast_tasks_failed_total{$j}[$w])))"), "Tasks per second that failed after their last attempt.";
     WORKERS = "workers" "workers" Cluster Gauge [&[]] Some("max(sum by (instance) (holdfast_workers{state=~\"active|busy\",$j}))"), "Workers that are active or busy.";
+    POOL_SLOTS = "pool_slots" "slots" Pool Gauge [&[]] None, "Slots of the pool's workers that are in service.";
+    POOL_USED = "pool_used" "slots" Pool Gauge [&[]] None, "Slots of the pool that have a task.";
+    POOL_FULL = "pool_full" "%" Pool Gauge [&[]] None, "Share of the time in which a task waited for a slot of the pool.";
+    POOL_SLOT_WAIT = "pool_slot_wait" "ms" Pool Gauge [&[]] None, "How long the oldest task that lacks a slot of the pool has waited.";
+    POOL_OTHER_WAIT = "pool_other_wait" "ms" Pool Gauge [&[]] None, "How long the oldest task has waited that the pool does not start although it has free slots.";
     FINDINGS = "findings" "findings" Cluster Gauge [&[]] None, "Findings above info that were active.";
     ROUND = "monitor_round" "ms" Monitor Gauge [&[]] None, "Time that one round of the monitor took.";
     LATE = "monitor_late" "ms" Monitor Gauge [&[]] None, "How much later than planned a round of the monitor began.";

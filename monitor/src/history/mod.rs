@@ -20,6 +20,7 @@ mod error;
 mod incidents;
 pub mod metric;
 mod period;
+pub mod pools;
 pub mod prometheus;
 pub mod query;
 mod reader;

@@ -1,7 +1,7 @@
 //! PURE. Queries of history and their answers. A query divides its time range into *steps* of equal width, and the
 //! answer has at most one point per series and step.
 
-use super::metric::{self, Kind, Metric};
+use super::metric::{self, Kind, Metric, Scope};
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,6 +31,8 @@ pub struct HistoryParams {
     pub metric: Option<String>,
     /// Only of this node.
     pub node: Option<String>,
+    /// Only of this pool of workers, and of all pools together.
+    pub pool: Option<String>,
     /// From when: RFC 3339, Unix seconds, or how long ago (`-15m`).
     pub from: Option<String>,
     /// Until when, in the same forms; now by default.
@@ -43,7 +45,7 @@ pub struct HistoryParams {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
     pub metrics: Vec<&'static Metric>,
-    /// Limits the per-node series to this node. Series of the cluster and of the monitor are not affected.
+    /// Limits the per-node series to this node, and those of pools to this pool. Series of the cluster and of the monitor are not affected.
     pub node: Option<String>,
     /// The start, which is a multiple of the step's width.
     pub from: Timestamp,
@@ -79,7 +81,10 @@ impl Query {
             Some(text) => parse_step(text)?,
             None => fitting_step(seconds_rounded_up(from, to), DEFAULT_POINTS),
         };
-        Query::new(metrics, params.node.clone(), from, to, step_seconds)
+        if params.node.is_some() && params.pool.is_some() {
+            return Err("`node` and `pool` can't be combined; ask for each in its own request".into());
+        }
+        Query::new(metrics, params.node.clone().or_else(|| params.pool.clone()), from, to, step_seconds)
     }
 
     /// Creates a query, and rounds `from` down to a whole step. Fails if a series would have too many points.
@@ -223,6 +228,8 @@ struct SeriesJson<'a> {
     node: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     peer: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pool: Option<&'a str>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     states: &'a BTreeMap<u64, String>,
     points: Vec<(u64, f64, f64, f64, f64)>,
@@ -242,7 +249,8 @@ impl Serialize for Answer {
                 metric: series.metric.name,
                 unit: series.metric.unit,
                 kind: series.metric.kind,
-                node: series.node.as_deref(),
+                node: series.node.as_deref().filter(|_| series.metric.scope != Scope::Pool),
+                pool: series.node.as_deref().filter(|_| series.metric.scope == Scope::Pool),
                 peer: series.peer.as_deref(),
                 states: &series.states,
                 points: series
@@ -286,6 +294,7 @@ mod tests {
         let asked = HistoryParams {
             metric: Some(metric.into()),
             node: None,
+            pool: None,
             from: own(from),
             to: own(to),
             step: own(step),

@@ -28,6 +28,7 @@ pub enum Value {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sample {
     pub metric: &'static Metric,
+    /// The node, or the pool if the metric is about pools.
     pub node: Option<String>,
     pub peer: Option<String>,
     pub value: Value,
@@ -339,6 +340,7 @@ mod tests {
                 metric::Scope::Cluster | metric::Scope::Monitor => 1,
                 metric::Scope::Node => 3,
                 metric::Scope::Peer => 6,
+                metric::Scope::Pool => 0,
             };
             assert_eq!(count, wanted, "{}", metric.name);
         }

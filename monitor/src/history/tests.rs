@@ -1,5 +1,6 @@
 mod clocks;
 mod damage;
+mod pools;
 mod slow;
 
 use super::sample::Value;

@@ -10,6 +10,7 @@
 //! The thread also aggregates the samples into the coarser [tiers](super::tier), and deletes old rows (*retention*).
 
 use super::error::{HistoryContext, HistoryError};
+use super::metric::Scope;
 use super::sample::{Sample, Value};
 use super::schema::{self, OpenDatabase, SeriesKey};
 use super::settings::Settings;
@@ -34,6 +35,9 @@ pub(super) const REOPEN_INTERVAL: Duration = Duration::from_secs(3);
 /// The most distinct series and names. Samples of further series or names are dropped.
 const MAX_SERIES: usize = 100_000;
 const MAX_NAMES: usize = 10_000;
+/// The most series of one metric about pools. Series are never removed, so workers whose labels keep changing would
+/// otherwise use up the series that nodes need.
+const MAX_POOL_SERIES: usize = 1_000;
 
 /// A message to the writer thread.
 pub(super) enum WriterMessage {
@@ -354,6 +358,13 @@ impl Writer {
         if self.open.series.len() >= MAX_SERIES {
             return Ok(None);
         }
+        if sample.metric.scope == Scope::Pool && sample.node.is_some() {
+            let from_first = self.open.series.range((key.0.clone(), None::<String>, None::<String>)..);
+            if from_first.take_while(|((metric, _, _), _)| *metric == key.0).count() >= MAX_POOL_SERIES {
+                return Ok(None);
+            }
+        }
+
         let id = self.open.series.len() as u32 + 1;
         self.added_series.push(key.clone());
         self.open.series.insert(key, id);

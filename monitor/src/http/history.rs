@@ -2,6 +2,7 @@
 //! incidents and actions of a period, and exports as Parquet files.
 
 use super::Route;
+use crate::history::pools::{self, Need, PoolUse};
 use crate::history::{Export, HistoryError, HistoryParams, MAX_ENTRIES, Query, metric, query};
 use crate::shared::Shared;
 use api::{ErrorCode, Problem};
@@ -32,6 +33,10 @@ pub(super) fn routes() -> Vec<Route> {
             "The `metrics`, and the status of the `history`.",
             Content::AnyJson,
         ),
+        Route::get("/api/history/pools", "Whether each pool needed more workers.", pool_needs)
+            .query::<PeriodQuery>()
+            .answers(200, "The `pools` by name, each with its `need` and the evidence.", Content::AnyJson)
+            .refuses(REFUSALS),
         describe_list_route(Route::get("/api/history/events", "The cluster's events.", events)),
         describe_list_route(Route::get(
             "/api/history/findings",
@@ -97,6 +102,46 @@ async fn history(
 async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
     let status = shared.history.status();
     Json(serde_json::json!({ "metrics": metric::ALL, "history": status })).into_response()
+}
+
+/// The query string of a route that sums up a period.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+struct PeriodQuery {
+    from: Option<String>,
+    to: Option<String>,
+}
+
+#[derive(Serialize)]
+struct JudgedPool {
+    need: Need,
+    #[serde(flatten)]
+    usage: PoolUse,
+}
+
+/// How each pool was used during a period, and whether it needed more workers.
+async fn pool_needs(
+    State(shared): State<Arc<Shared>>,
+    params: Result<UrlQuery<PeriodQuery>, QueryRejection>,
+) -> Response {
+    let query = params.map_err(|rejection| rejection.body_text()).and_then(|UrlQuery(period)| {
+        let metric = Some(pools::METRICS.map(|metric| metric.name).join(","));
+        let params = HistoryParams { metric, from: period.from, to: period.to, ..HistoryParams::default() };
+        Query::read(&params, Timestamp::now())
+    });
+    let query = match query {
+        Ok(query) => query,
+        Err(why) => return invalid_request(why),
+    };
+    let answer = match shared.history.query(query).await {
+        Ok(answer) => answer,
+        Err(error) => return error_response(&error),
+    };
+
+    let uses = PoolUse::of_each(&answer).into_iter();
+    let judged = uses.map(|(name, usage)| (name, JudgedPool { need: usage.need(), usage }));
+    let pools = std::collections::BTreeMap::from_iter(judged);
+    Json(serde_json::json!({ "from": answer.from, "to": answer.to, "pools": pools })).into_response()
 }
 
 /// The query string of a route that lists the entries of a period.

@@ -15,15 +15,15 @@ mod projects;
 pub(crate) mod report;
 pub(crate) mod runs;
 mod task_list;
+mod workers;
 
 pub use ask::CoordinatorReader;
 
 use super::{Route, html_page};
 use crate::history;
 use crate::pages::tasks;
-use crate::pages::{self, ClusterPageExtras, HistoryAnswer, PageModel, Range, Subject, workers};
+use crate::pages::{self, ClusterPageExtras, HistoryAnswer, PageModel, Range, Subject};
 use crate::shared::Shared;
-use api::worker::WorkerState;
 use api::{ErrorCode, Problem};
 use askama::Template;
 use axum::extract::{Path, Query, State};
@@ -55,7 +55,8 @@ pub(crate) fn routes() -> Vec<Route> {
         html_page("/tasks", "The tasks.", task_list::tasks_page),
         // The wildcard also matches slashes, because a proxy may decode the `%2F` in an id.
         html_page("/tasks/{*id}", "One task.", task_page),
-        html_page("/workers", "The workers.", workers_page),
+        html_page("/workers", "The workers, and whether more are needed.", workers::workers_page),
+        html_page("/workers/{*id}", "One worker.", workers::worker_page),
         html_page("/logs", "The last log lines of the nodes.", logs::logs_page),
         Route::get("/logs.txt", "The same log lines as a file.", logs::download).answers(
             200,
@@ -173,6 +174,11 @@ async fn chart_history(
     let mut query =
         history::Query::last(metrics, range.seconds(), pages::charts::POINTS, range.end(model.view.at))?;
     query.node = subject.node().map(str::to_owned);
+    query_recorded_time(shared, query).await
+}
+
+/// Answers a query for a chart, in steps that fit the time that has values.
+async fn query_recorded_time(shared: &Shared, mut query: history::Query) -> HistoryAnswer {
     let mut answer = shared.history.query(query.clone()).await.map_err(|error| error.to_string())?;
 
     // If the values fill only a small part of the range, query that part again in finer steps. The loop ends because
@@ -245,28 +251,4 @@ async fn task_page(
         Ok(found) => page(StatusCode::OK, &found),
         Err(why) => not_found(&shared, "No such task", &why),
     }
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct WorkersAddress {
-    state: String,
-}
-
-async fn workers_page(State(shared): State<Arc<Shared>>, Query(address): Query<WorkersAddress>) -> Response {
-    let model = or_answer!(last_round(&shared));
-    let state = match address.state.as_str() {
-        "" => None,
-        name => match WorkerState::ALL.into_iter().find(|state| state.as_str() == name) {
-            Some(state) => Some(state),
-            None => {
-                return bad_address(&shared, &format!("There is no worker state {}.", shorten(name, 60)));
-            }
-        },
-    };
-    let (lookup, outcomes) = tokio::join!(
-        shared.reader.ask_any(&model, "/api/workers?consistency=local", LIST_BYTES),
-        shared.reader.ask_any(&model, "/api/work/outcomes", LIST_BYTES),
-    );
-    page(StatusCode::OK, &workers::workers_page(&model, state, &lookup, outcomes.value()))
 }

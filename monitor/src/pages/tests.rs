@@ -499,58 +499,6 @@ fn without_a_leader_tasks_and_workers_are_a_memory_and_no_clock_runs() {
 }
 
 #[test]
-fn a_workers_limit_is_shown_in_words_and_holdfasts_own_labels_are_hidden() {
-    let list = json!({"workers": [{
-        "worker_id": "ci-1", "state": "active", "slots": 2, "running": 0, "types": ["tests"], "resources": {},
-        "labels": {"job": "17", "worker": "ci-1", "holdfast/only": "job", "holdfast/trees": "yes"},
-        "registered_at": "2026-09-21T13:00:01Z",
-    }]});
-    let page = workers::workers_page(&seen(), None, &answered(serde_json::from_value(list).unwrap()), None);
-    assert_eq!(page.workers.rows[0].labels, ["job=17"]);
-
-    let html = page.render().unwrap();
-    assert!(html.contains("Takes only tasks that require job=17"), "{html}");
-}
-
-#[test]
-fn lost_workers_are_no_trouble_once_all_are_replaced() {
-    use web::fragments::{Mark, Tone};
-
-    let mark_with = |replaced_workers: u64| {
-        let list = json!({"workers": [{
-            "worker_id": "w", "state": "lost", "slots": 2, "running": 0, "types": [], "resources": {}, "labels": {},
-            "registered_at": "2026-09-21T13:00:01Z",
-        }]});
-        let (view, _) =
-            Scene::new(3).round(|answers| answers.facts(2).trends.replaced_workers = replaced_workers);
-        let model = PageModel { view: Arc::new(view), ..seen() };
-        let page =
-            workers::workers_page(&model, None, &answered(serde_json::from_value(list).unwrap()), None);
-        page.workers.rows[0].state.clone()
-    };
-
-    assert_eq!(mark_with(0), Mark::new(Tone::Bad, "lost"));
-    assert_eq!(mark_with(1), Mark::new(Tone::Idle, "lost, replaced"));
-}
-
-#[test]
-fn a_workers_outcomes_are_shown_and_its_last_error_stays_text() {
-    let list = json!({"workers": [{
-        "worker_id": "w", "state": "active", "slots": 2, "running": 0, "types": [], "resources": {}, "labels": {},
-        "registered_at": "2026-09-21T13:00:01Z",
-    }]});
-    let outcomes = json!({"workers": {"w": {
-        "counts": {"not_started": 3, "passed": 29}, "last_error": "<marquee>no inodes", "last_error_ago_ms": 5000,
-    }}});
-    let list = answered(serde_json::from_value(list).unwrap());
-    let outcomes = serde_json::from_value(outcomes).unwrap();
-
-    let html = workers::workers_page(&seen(), None, &list, Some(&outcomes)).render().unwrap();
-    assert!(html.contains("29 passed, 3 not started"), "{html}");
-    assert!(html.contains("no inodes") && !html.contains("<marquee>"), "{html}");
-}
-
-#[test]
 fn a_report_is_drawn_also_of_nothing() {
     let html = report::of_nothing(Duration::from_secs(1)).unwrap();
     assert!(html.contains("before its first round was over") && html.contains("<style>"), "{html}");

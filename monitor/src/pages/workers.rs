@@ -1,187 +1,274 @@
-//! PURE. The page that lists the workers.
+//! PURE. The Workers page, with its totals and its list, and the page of one worker.
 //!
-//! A *hold* takes a worker out of service until the worker is *released*. An operator or the cluster itself sets it.
+//! Invariant: the size of a page does not depend on the number of workers or pools.
+
+mod need;
+mod row;
 
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
-use super::format::{counted, grouped, moment, percent_of, query};
-use super::{PageModel, button};
-use api::outcome::{RecentOutcomes, WorkerOutcomes};
-use api::worker::{ID_LABEL, ONLY_LABEL, WorkerList, WorkerRecord, WorkerState};
-use triage::evidence::report::{Span, shorten};
-use web::fragments::{Button, Mark, Tone};
-use web::listings::{Choice, WorkerRow, Workers};
-use web::pages::{NavSection, WorkersPage};
+use super::format::{counted, grouped, percent_of, query};
+use super::{PageModel, Range};
+use crate::history::Answer;
+use api::outcome::WorkerOutcomes;
+use api::pool::{PoolLoad, Pools};
+use api::worker::WorkerList;
+use std::collections::BTreeSet;
+use triage::evidence::report::Span;
+use triage::workers::{ListedWorker, StateFilter, WorkerFilter, WorkerHealth};
+use web::components::KeyFigure;
+use web::fragments::Tone;
+use web::listings::{Choice, Entry};
+use web::pages::NavSection;
+use web::workers::{WorkerPage, Workers, WorkersPage};
 
-/// The most workers that a page shows.
-const SHOWN_WORKERS: usize = 500;
-/// The most labels, and the most resources, that are shown for one worker.
-const SHOWN_LABELS: usize = 24;
-/// Labels that begin with this are for Holdfast's programs, not for people.
-const INTERNAL_LABEL_PREFIX: &str = "holdfast/";
+/// How many workers one page of the list has.
+const PAGE_ROWS: usize = 50;
 
-/// The address of the list of the workers in `state`, or of all workers.
-fn href(state: Option<WorkerState>) -> String {
-    format!("/workers{}", query(&[("state", state.map_or("", WorkerState::as_str))]))
+/// What the address of the Workers page asks for.
+#[derive(Debug, Clone)]
+pub struct WorkerQuery {
+    pub filter: WorkerFilter,
+    /// The page of the list, counted from 1.
+    pub page: usize,
+    pub range: Range,
 }
 
-fn mark(state: WorkerState, has_leader: bool, are_lost_replaced: bool) -> Mark {
-    if state == WorkerState::Lost && are_lost_replaced {
-        return Mark::new(Tone::Idle, "lost, replaced");
+impl Default for WorkerQuery {
+    fn default() -> Self {
+        WorkerQuery { filter: WorkerFilter::default(), page: 1, range: Range::default() }
+    }
+}
+
+impl WorkerQuery {
+    /// The fields of the address, without those that have their default value.
+    fn fields(&self) -> Vec<(&'static str, String)> {
+        let mut fields = vec![
+            ("state", self.filter.state.map_or("", StateFilter::as_str).to_owned()),
+            ("pool", self.filter.pool.clone()),
+            ("q", self.filter.text.clone()),
+        ];
+        if self.page > 1 {
+            fields.push(("page", self.page.to_string()));
+        }
+        if self.range != Range::default() {
+            fields.extend(self.range.fields());
+        }
+        fields.retain(|(_, value)| !value.is_empty());
+        fields
     }
 
-    let tone = match state {
-        // Without a leader, the worker's recorded state may be outdated.
-        _ if !has_leader => Tone::Idle,
-        WorkerState::Active | WorkerState::Busy => Tone::Good,
-        WorkerState::Draining | WorkerState::Held => Tone::Warn,
-        WorkerState::Lost => Tone::Bad,
-        WorkerState::Stopped => Tone::Idle,
-    };
-    Mark::new(tone, state.as_str())
+    /// The fields that a form must pass on, if it has inputs for those in `own`.
+    fn fields_except(&self, own: &[&str]) -> Vec<(&'static str, String)> {
+        self.fields().into_iter().filter(|(name, _)| !own.contains(name)).collect()
+    }
+
+    fn href(&self) -> String {
+        let fields = self.fields();
+        let fields = Vec::from_iter(fields.iter().map(|(name, value)| (*name, value.as_str())));
+        format!("/workers{}", query(&fields))
+    }
+
+    /// The address that opens the page at its list.
+    fn list_href(&self) -> String {
+        self.href() + "#list"
+    }
+
+    /// The first page of the list with another filter.
+    fn with_filter(&self, filter: WorkerFilter) -> WorkerQuery {
+        WorkerQuery { filter, page: 1, range: self.range }
+    }
 }
 
-/// The workers, all or those in one state. `outcomes` is `None` if no node reports them.
+/// What the nodes say about the workers. Nodes of earlier releases have only the list.
+#[derive(Debug)]
+pub struct WorkerSources {
+    pub list: ClusterLookup<WorkerList>,
+    pub outcomes: ClusterLookup<WorkerOutcomes>,
+    pub pools: ClusterLookup<Pools>,
+}
+
+impl WorkerSources {
+    /// All workers, the troubled ones first.
+    fn listed(&self, model: &PageModel) -> Vec<ListedWorker<'_>> {
+        let Some(list) = self.list.value() else { return Vec::new() };
+        triage::workers::list(
+            &list.workers,
+            model.view.work_health(),
+            self.outcomes.value(),
+            self.pools.value(),
+        )
+    }
+}
+
+/// The recorded load of the pools.
+#[derive(Debug)]
+pub struct PoolHistory {
+    /// The series of all pools together, and those of the chosen pool.
+    pub charted: Answer,
+    /// The series of every pool, in fewer steps.
+    pub of_each: Answer,
+}
+
 pub fn workers_page(
     model: &PageModel,
-    state: Option<WorkerState>,
-    asked: &ClusterLookup<WorkerList>,
-    outcomes: Option<&WorkerOutcomes>,
+    wanted: &WorkerQuery,
+    sources: &WorkerSources,
+    past: &Result<PoolHistory, String>,
 ) -> WorkersPage {
-    let all: &[WorkerRecord] = asked.value().map_or(&[], |list| &list.workers);
-    let matching: Vec<&WorkerRecord> = all.iter().filter(|w| state.is_none_or(|s| w.state == s)).collect();
-    let choice = |wanted: Option<WorkerState>| Choice {
-        name: program::capital(wanted.map_or("all", WorkerState::as_str)),
-        count: match asked.value() {
-            Some(_) => grouped(all.iter().filter(|w| wanted.is_none_or(|s| w.state == s)).count() as u64),
-            None => String::new(),
-        },
-        href: href(wanted),
-        chosen: wanted == state,
-    };
-    let (empty, empty_hint) = match (asked.value(), state) {
-        (None, _) => (NO_LIST.to_owned(), ""),
-        (_, Some(state)) if !all.is_empty() => {
-            (format!("None of {} is {}", counted(all.len() as u64, "worker"), state.as_str()), "")
-        }
-        _ => (
-            "No workers yet".to_owned(),
-            "Start one with `holdfast worker` on a host that can run your tasks.",
-        ),
-    };
+    let all = sources.listed(model);
+    let mut frame = super::polling_frame(model, "Workers", NavSection::Workers);
+    frame.poll_seconds = super::poll_seconds(wanted.range);
 
-    // The nodes report how many of the lost workers were replaced, but not which.
-    let lost_count = all.iter().filter(|worker| worker.state == WorkerState::Lost).count() as u64;
-    let are_lost_replaced = lost_count <= model.view.replaced_workers();
-    let shown = matching.iter().take(SHOWN_WORKERS);
-
-    let workers = Workers {
-        states: std::iter::once(None).chain(WorkerState::ALL.map(Some)).map(choice).collect(),
-        source: asked.source_notice(model),
-        rows: shown.map(|worker| row(model, worker, outcomes, are_lost_replaced)).collect(),
-        empty,
-        empty_hint,
-        automatic_hold: automatic_hold(model),
-        more: matching.len().saturating_sub(SHOWN_WORKERS),
-    };
-    WorkersPage { frame: super::polling_frame(model, "Workers", NavSection::Workers), workers }
-}
-
-/// Whether there is a leader whose release supports holds.
-///
-/// The reports of older releases lack the field `stated`, so that field serves as the test.
-fn can_hold(model: &PageModel) -> bool {
-    model.view.acting_leader().is_some_and(|(leader, _)| leader.stated.is_some())
-}
-
-/// A sentence that says whether the cluster holds workers by itself, and the button that changes the setting.
-fn automatic_hold(model: &PageModel) -> Option<(&'static str, Button)> {
-    if !can_hold(model) {
-        return None;
+    WorkersPage {
+        frame,
+        totals: if all.is_empty() { Vec::new() } else { totals(wanted, &all, sources.pools.value()) },
+        need: need::section(model, wanted, &all, &sources.pools, past),
+        charts: need::charts(model, wanted, past),
+        workers: list(model, wanted, &all, sources),
     }
+}
 
-    Some(if model.view.work_health()?.automatic_hold_off {
-        (
-            "The automatic hold is off, so a worker that keeps failing still gets tasks.",
-            button("Turn on automatic holds", "enable-auto-hold", "", "/workers"),
-        )
-    } else {
-        (
-            "A worker that fails tasks which other workers pass is put on hold automatically.",
-            button("Turn off automatic holds", "disable-auto-hold", "", "/workers"),
-        )
+/// The page of one worker. `None` if it is not in the list.
+pub fn worker_page(model: &PageModel, id: &str, sources: &WorkerSources) -> Option<WorkerPage> {
+    let worker = sources.listed(model).into_iter().find(|worker| worker.record.worker_id == id)?;
+    let row = row::in_full(model, &worker);
+    let of_pool = WorkerFilter { pool: worker.pool.clone(), ..WorkerFilter::default() };
+
+    Some(WorkerPage {
+        frame: super::polling_frame(model, &row.id, NavSection::Workers),
+        source: sources.list.source_notice(model),
+        facts: row::facts(model, worker.record),
+        tasks_href: format!("/tasks{}", query(&[("worker", id)])),
+        pool_href: WorkerQuery::default().with_filter(of_pool).href(),
+        pool: worker.pool,
+        has_outcomes: sources.outcomes.value().is_some(),
+        worker: row,
     })
 }
 
-/// The worker's Hold and Release buttons.
-///
-/// A worker that the cluster holds automatically gets both. Such a worker still receives trial tasks, and pressing
-/// Hold stops those too.
-fn buttons(model: &PageModel, worker: &WorkerRecord) -> Vec<Button> {
-    if !can_hold(model) {
-        return Vec::new();
+/// The workers and slots of these workers. The list does not show which tasks wait.
+fn load_of<'a, 'w: 'a>(workers: impl Iterator<Item = &'a ListedWorker<'w>>) -> PoolLoad {
+    let mut load = PoolLoad::default();
+    for worker in workers {
+        let record = worker.record;
+        load.add_worker(record.state, record.slots, record.running, worker.health == WorkerHealth::Replaced);
     }
-    let Some(work) = model.view.work_health() else { return Vec::new() };
-
-    let is_in_service = matches!(worker.state, WorkerState::Active | WorkerState::Busy);
-    let is_held_by_operator = !is_in_service && work.held_by_operator.contains(&worker.worker_id);
-
-    let worker_button = |label, action| button(label, action, &worker.worker_id, "/workers");
-    let hold = (!is_held_by_operator).then(|| worker_button("Hold", "hold-worker"));
-    let release = (is_held_by_operator || worker.state == WorkerState::Held)
-        .then(|| worker_button("Release", "release-worker"));
-    hold.into_iter().chain(release).collect()
+    load
 }
 
-/// Says which tasks a worker is limited to, if it is.
-fn limit(worker: &WorkerRecord) -> Option<String> {
-    let key = worker.labels.get(ONLY_LABEL)?;
-    let value = worker.labels.get(key)?;
-    Some(format!("Takes only tasks that require {}", shorten(&format!("{key}={value}"), 80)))
+/// The present figures of all workers, whatever the filter.
+fn totals(wanted: &WorkerQuery, all: &[ListedWorker<'_>], pools: Option<&Pools>) -> Vec<KeyFigure> {
+    let load = load_of(all.iter());
+    let in_service = KeyFigure::new("Workers in service", grouped(load.workers))
+        .unit(format!("of {}", grouped(all.len() as u64)));
+    let slots = KeyFigure::new("Slots in use", grouped(load.used_slots))
+        .unit(format!("of {}", grouped(load.slots)))
+        .note(format!("{} %", percent_of(load.used_slots, load.slots)));
+
+    let troubled_count = all.iter().filter(|worker| worker.health.is_troubled()).count() as u64;
+    let only_troubled = WorkerFilter { state: Some(StateFilter::Troubled), ..WorkerFilter::default() };
+    let troubled = KeyFigure::new("Troubled workers", grouped(troubled_count))
+        .tone(if troubled_count > 0 { Tone::Warn } else { Tone::Idle })
+        .note("bad, held, lost or failing")
+        .href(wanted.with_filter(only_troubled).list_href());
+
+    vec![in_service, slots, waiting_figure(pools), troubled]
 }
 
-fn last_error(recent: &RecentOutcomes) -> Option<String> {
-    let error = recent.last_error.as_ref()?;
-    let age = Span(recent.last_error_ago_ms? as f64 / 1_000.0);
-    Some(format!("Last error, {age} ago: {}", shorten(error, 300)))
+fn waiting_figure(pools: Option<&Pools>) -> KeyFigure {
+    const LABEL: &str = "Tasks waiting";
+    let Some(pools) = pools else { return KeyFigure::new(LABEL, "–").note("not reported") };
+    if pools.maintenance {
+        return KeyFigure::new(LABEL, "–").note("not counted in maintenance");
+    }
+
+    let groups = [&pools.total.waiting_for_slot, &pools.total.waiting_otherwise, &pools.unmet];
+    let tasks: u64 = groups.iter().map(|group| group.tasks).sum();
+    let longest_ms = groups.iter().map(|group| group.longest_ms).max().unwrap_or(0);
+
+    let figure = KeyFigure::new(LABEL, grouped(tasks)).href("/tasks?status=pending");
+    if tasks == 0 { figure } else { figure.note(format!("for up to {}", Span(longest_ms as f64 / 1_000.0))) }
 }
 
-fn row(
+/// One page of the workers that match the filter.
+fn list(
     model: &PageModel,
-    worker: &WorkerRecord,
-    outcomes: Option<&WorkerOutcomes>,
-    are_lost_replaced: bool,
-) -> WorkerRow {
-    let recent = outcomes.and_then(|outcomes| outcomes.workers.get(&worker.worker_id));
-    let is_shown = |key: &str| key != ID_LABEL && !key.starts_with(INTERNAL_LABEL_PREFIX);
-    let labels = worker.labels.iter().filter(|(key, _)| is_shown(key));
-    let labels = labels.take(SHOWN_LABELS).map(|(k, v)| shorten(&format!("{k}={v}"), 80));
-    let resources: Vec<String> =
-        worker.resources.iter().take(SHOWN_LABELS).map(|(k, n)| format!("{} {k}", grouped(*n))).collect();
+    wanted: &WorkerQuery,
+    all: &[ListedWorker<'_>],
+    sources: &WorkerSources,
+) -> Workers {
+    // Each state's link counts the workers that match the rest of the filter.
+    let any_state = WorkerFilter { state: None, ..wanted.filter.clone() };
+    let candidates = Vec::from_iter(all.iter().filter(|worker| any_state.matches(worker)));
+    let in_state = |state: Option<StateFilter>| {
+        Vec::from_iter(candidates.iter().copied().filter(|worker| state.is_none_or(|it| it.matches(worker))))
+    };
+    let has_list = sources.list.value().is_some();
+    let choice = |state: Option<StateFilter>| Choice {
+        name: program::capital(state.map_or("all", StateFilter::as_str)),
+        count: if has_list { grouped(in_state(state).len() as u64) } else { String::new() },
+        href: wanted.with_filter(WorkerFilter { state, ..any_state.clone() }).list_href(),
+        chosen: state == wanted.filter.state,
+    };
 
-    WorkerRow {
-        id: shorten(&worker.worker_id, 120),
-        href: format!("/tasks{}", query(&[("worker", &worker.worker_id)])),
-        state: mark(worker.state, model.view.leader.is_some(), are_lost_replaced),
-        slots: format!("{} of {}", worker.running, worker.slots),
-        percent: percent_of(u64::from(worker.running), u64::from(worker.slots)),
-        types: shorten(&worker.types.join(", "), 160),
-        labels: labels.collect(),
-        limit: limit(worker),
-        remark: model
-            .view
-            .work_health()
-            .and_then(|work| work.remark_on(worker))
-            .map(|text| shorten(&text, 600)),
-        outcomes: recent.map(RecentOutcomes::in_words),
-        last_error: recent.and_then(last_error),
-        buttons: buttons(model, worker),
-        resources: if resources.is_empty() { "–".into() } else { shorten(&resources.join(", "), 160) },
-        host: shorten(worker.host.as_deref().unwrap_or_default(), 80),
-        registered: moment(worker.registered_at, model.view.at),
-        seen: match worker.last_seen_ms {
-            _ if model.view.leader.is_none() => "–".into(),
-            Some(ms) => format!("{} ago", Span(ms as f64 / 1_000.0)),
-            None => "no data".into(),
-        },
+    // A list may have shrunk since its address was made. Its last page then stands in for the later ones.
+    let matching = in_state(wanted.filter.state);
+    let last_page = matching.len().div_ceil(PAGE_ROWS).max(1);
+    let page = wanted.page.clamp(1, last_page);
+    let page_href = |page: usize| WorkerQuery { page, ..wanted.clone() }.list_href();
+    let skipped = (page - 1) * PAGE_ROWS;
+    let shown = matching.iter().skip(skipped).take(PAGE_ROWS);
+    let rows = Vec::from_iter(shown.map(|worker| row::in_list(model, worker)));
+
+    let [first, last, count] = [skipped + 1, skipped + rows.len(), matching.len()].map(|n| grouped(n as u64));
+    let (empty, empty_hint) = empty_list(wanted, has_list, all.len() as u64);
+    Workers {
+        states: std::iter::once(None).chain(StateFilter::all().map(Some)).map(choice).collect(),
+        pools: pool_entries(all, &wanted.filter.pool),
+        text: wanted.filter.text.clone(),
+        kept_fields: wanted.fields_except(&["pool", "q", "page"]),
+        source: sources.list.source_notice(model),
+        rows,
+        position: (last_page > 1).then(|| format!("{first} to {last} of {count}, the troubled ones first")),
+        previous: (page > 1).then(|| page_href(page - 1)),
+        next: (page < last_page).then(|| page_href(page + 1)),
+        empty,
+        empty_hint,
+        automatic_hold: row::automatic_hold(model),
     }
 }
+
+/// The text and the hint that stand in for an empty list.
+fn empty_list(wanted: &WorkerQuery, has_list: bool, registered: u64) -> (String, &'static str) {
+    if !has_list {
+        return (NO_LIST.to_owned(), "");
+    }
+    if registered == 0 {
+        return (
+            "No workers yet".to_owned(),
+            "Start one with `holdfast worker` on a host that can run your tasks.",
+        );
+    }
+
+    let workers = counted(registered, "worker");
+    match &wanted.filter {
+        WorkerFilter { state: Some(state), pool, text } if pool.is_empty() && text.is_empty() => {
+            (format!("None of {workers} is {}", state.as_str()), "")
+        }
+        _ => (format!("None of {workers} matches the filter"), ""),
+    }
+}
+
+/// The options of the filter by pool. The chosen pool is among them even if it has no worker now.
+fn pool_entries(all: &[ListedWorker<'_>], chosen: &str) -> Vec<Entry> {
+    let names = BTreeSet::from_iter(all.iter().map(|worker| worker.pool.as_str()).chain(["", chosen]));
+    let entry = |name: &str| Entry {
+        value: name.to_owned(),
+        name: if name.is_empty() { "All pools" } else { name }.to_owned(),
+        chosen: name == chosen,
+    };
+    names.into_iter().map(entry).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -46,14 +46,19 @@ impl Machine {
     pub fn pool_survey(&self, now_log_ms: u64) -> PoolSurvey {
         let now_log_ms = now_log_ms.max(self.log_ms);
         let with_wait = |(demand, tasks): (Arc<Demand>, u64)| {
-            let oldest = self.queue.first_of_each_priority(&demand).into_iter().filter_map(|seq| self.tasks.get(seq));
+            let oldest =
+                self.queue.first_of_each_priority(&demand).into_iter().filter_map(|seq| self.tasks.get(seq));
             let since_ms = oldest.map(|task| task.ready_at_ms).min().unwrap_or(now_log_ms);
             DueTasks { demand, tasks, longest_ms: now_log_ms.saturating_sub(since_ms) }
         };
-        let due =
-            if self.maintenance { BTreeMap::new() } else { self.queue.due_by_demand(now_log_ms, MAX_DEMANDS) };
+        let due = if self.maintenance {
+            BTreeMap::new()
+        } else {
+            self.queue.due_by_demand(now_log_ms, MAX_DEMANDS)
+        };
 
-        let is_lost = |id: &&String| self.worker(id).is_some_and(|worker| worker.state() == WorkerState::Lost);
+        let is_lost =
+            |id: &&String| self.worker(id).is_some_and(|worker| worker.state() == WorkerState::Lost);
         PoolSurvey {
             workers: self.worker_views(),
             replaced: self.past.replacements.replaced().iter().filter(is_lost).cloned().collect(),
@@ -115,7 +120,8 @@ fn add_waiting_tasks<'a>(pools: &mut Pools, members: &[Members<'a>], due: &'a Du
     let demand = &*due.demand;
 
     // A pool without a fitting worker in service is to blame only if no other pool has one.
-    let mut awaited = Vec::from_iter(members.iter().filter(|pool| pool.with_free_slot.find(demand).is_some()));
+    let mut awaited =
+        Vec::from_iter(members.iter().filter(|pool| pool.with_free_slot.find(demand).is_some()));
     let fits_free_slot = !awaited.is_empty();
     if awaited.is_empty() {
         awaited.extend(members.iter().filter(|pool| pool.full.find(demand).is_some()));

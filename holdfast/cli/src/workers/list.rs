@@ -38,7 +38,11 @@ pub struct Choice {
 
 impl Choice {
     fn filter(&self) -> WorkerFilter {
-        WorkerFilter { state: self.state, pool: self.pool.clone().unwrap_or_default(), text: self.find.join(" ") }
+        WorkerFilter {
+            state: self.state,
+            pool: self.pool.clone().unwrap_or_default(),
+            text: self.find.join(" "),
+        }
     }
 
     /// Puts the workers into their order, and drops those that are not printed.
@@ -68,7 +72,9 @@ pub(super) async fn run(cluster: &ClusterArgs, choice: &Choice) -> Result<(), Cl
 
     if cluster.json {
         let records = Vec::from_iter(shown.iter().map(|worker| worker.record));
-        print::json(&serde_json::json!({"workers": records, "work": work, "outcomes": outcomes.workers, "pools": pools}));
+        print::json(
+            &serde_json::json!({"workers": records, "work": work, "outcomes": outcomes.workers, "pools": pools}),
+        );
         return Ok(());
     }
 
@@ -81,7 +87,9 @@ pub(super) async fn run(cluster: &ClusterArgs, choice: &Choice) -> Result<(), Cl
     }
     if shown.len() < matching {
         let hidden = print::grouped(matching - shown.len());
-        print::out(&format!("and {hidden} more; list them with --all, or choose with --state, --pool or --find"));
+        print::out(&format!(
+            "and {hidden} more; list them with --all, or choose with --state, --pool or --find"
+        ));
     }
 
     let mut notes = notes_on_workers(&shown, &work, is_terminal);
@@ -235,7 +243,8 @@ fn totals(all: &[ListedWorker<'_>], pools: Option<&Pools>) -> Vec<String> {
         ("for a requirement that no worker meets", &pools.unmet),
     ] {
         if let Some(requirement) = &waiting.requirement {
-            lines.push(format!("waiting {why}: {} (the oldest needs {requirement})", tasks_and_time(waiting)));
+            lines
+                .push(format!("waiting {why}: {} (the oldest needs {requirement})", tasks_and_time(waiting)));
         }
     }
     lines
@@ -282,6 +291,9 @@ mod tests {
 
         assert_eq!(row(replaced, true)[1], "lost, replaced");
         assert_eq!(row(replaced, false)[1], "lost");
-        assert_eq!(totals(&all, None), ["1,000 workers: 998 in service, 1 troubled; 998 of 1,996 slots in use"]);
+        assert_eq!(
+            totals(&all, None),
+            ["1,000 workers: 998 in service, 1 troubled; 998 of 1,996 slots in use"]
+        );
     }
 }

@@ -58,7 +58,13 @@ pub struct PoolLoad {
 
 impl PoolLoad {
     /// Counts a worker that has `slots`, and `running` tasks.
-    pub fn add_worker(&mut self, state: crate::worker::WorkerState, slots: u32, running: u32, is_replaced: bool) {
+    pub fn add_worker(
+        &mut self,
+        state: crate::worker::WorkerState,
+        slots: u32,
+        running: u32,
+        is_replaced: bool,
+    ) {
         use crate::worker::WorkerState::{Active, Busy, Draining, Held, Lost, Stopped};
         match state {
             Active | Busy => {
@@ -119,7 +125,9 @@ pub fn names<'a>(workers: impl Iterator<Item = &'a BTreeMap<String, String>> + C
 
 /// The labels that a worker may share with the others of its pool.
 fn shared_labels(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
-    labels.iter().filter(|(key, _)| ![ID_LABEL, "host"].contains(&key.as_str()) && !key.starts_with("holdfast/"))
+    labels
+        .iter()
+        .filter(|(key, _)| ![ID_LABEL, "host"].contains(&key.as_str()) && !key.starts_with("holdfast/"))
 }
 
 /// Renames the pools with the fewest workers to [`OTHER`], so that at most [`MAX_POOLS`] names remain.
@@ -162,7 +170,10 @@ mod tests {
 
     #[test]
     fn a_label_that_tells_workers_or_jobs_apart_counts_without_its_value() {
-        assert_eq!(pools(1_000, |n| format!("gpu={} serial={n}", n % 2)), ["gpu=0,serial=*", "gpu=1,serial=*"]);
+        assert_eq!(
+            pools(1_000, |n| format!("gpu={} serial={n}", n % 2)),
+            ["gpu=0,serial=*", "gpu=1,serial=*"]
+        );
         assert_eq!(pools(2, |n| format!("holdfast/only=job job={n}")), ["job=*"]);
         assert_eq!(pools(2, |n| format!("holdfast/only=pool pool={n}")), ["pool=0", "pool=1"]);
     }

@@ -153,6 +153,32 @@ const DISK: ChartDefinition = ChartDefinition {
     capacity: Some(100.0),
 };
 
+const POOL_SLOTS: ChartDefinition = ChartDefinition {
+    id: "slots",
+    title: "Use of slots",
+    unit: Unit::Count,
+    metrics: &[
+        ChartMetric { metric: &metric::POOL_USED, name: "in use", swatch: Swatch::MAIN },
+        ChartMetric { metric: &metric::POOL_SLOTS, name: "all slots", swatch: Swatch::SECOND },
+    ],
+    capacity: None,
+};
+
+const POOL_WAIT: ChartDefinition = ChartDefinition {
+    id: "wait",
+    title: "Waiting time of the oldest task",
+    unit: Unit::Milliseconds,
+    metrics: &[
+        ChartMetric { metric: &metric::POOL_SLOT_WAIT, name: "for a slot", swatch: Swatch::MAIN },
+        ChartMetric {
+            metric: &metric::POOL_OTHER_WAIT,
+            name: "while slots are free",
+            swatch: Swatch::SECOND,
+        },
+    ],
+    capacity: Some(1_000.0),
+};
+
 /// What the charts of a page are about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject<'a> {
@@ -164,6 +190,8 @@ pub enum Subject<'a> {
     Incident,
     /// The cluster and its nodes, in a report.
     Report,
+    /// One pool of workers, or all together.
+    Workers,
     Node(&'a str),
 }
 
@@ -174,6 +202,7 @@ impl<'a> Subject<'a> {
             Subject::Nodes => &[SUBMITTED, LAG, SYNC],
             Subject::Incident => &[WRITES, LATENCY, FAILED_REQUESTS, LAG, MEMORY, DISK],
             Subject::Report => &[THROUGHPUT, LATENCY, QUEUE, WRITES, FAILED_REQUESTS, LAG, CPU, MEMORY, DISK],
+            Subject::Workers => &[POOL_SLOTS, POOL_WAIT],
             Subject::Node(_) => {
                 &[WRITES_OF_NODE, LATENCY_OF_NODE, SYNC, LAG_OF_NODE, REQUESTS, CPU, MEMORY, DISK]
             }
@@ -188,10 +217,10 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// The path of the page, if the reader can choose a range there. None for an incident and for a report.
+    /// The path of the page, if its charts come with a range picker.
     pub(super) fn path(self) -> Option<String> {
         match self {
-            Subject::Incident | Subject::Report => None,
+            Subject::Incident | Subject::Report | Subject::Workers => None,
             Subject::Cluster => Some("/".to_owned()),
             Subject::Nodes => Some("/nodes".to_owned()),
             Subject::Node(name) => Some(node_href(name)),

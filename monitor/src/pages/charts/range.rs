@@ -103,6 +103,6 @@ impl Range {
             href: choice.href(path),
             chosen: choice == self,
         };
-        RangePicker { ranges: RANGES.map(choice).into(), window: self.window() }
+        RangePicker { ranges: RANGES.map(choice).into(), window: self.window(), kept_fields: Vec::new() }
     }
 }

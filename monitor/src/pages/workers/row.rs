@@ -1,89 +1,50 @@
-//! PURE. The page that lists the workers.
+//! PURE. One worker, as a row of the list or on its own page, with the buttons that hold and release workers.
 //!
 //! A *hold* takes a worker out of service until the worker is *released*. An operator or the cluster itself sets it.
 
-use super::cluster_lookup::{ClusterLookup, NO_LIST};
-use super::format::{counted, grouped, moment, percent_of, query};
-use super::{PageModel, button};
-use api::outcome::{RecentOutcomes, WorkerOutcomes};
-use api::worker::{ID_LABEL, ONLY_LABEL, WorkerList, WorkerRecord, WorkerState};
+use crate::pages::format::{grouped, moment, percent_of};
+use crate::pages::{PageModel, button};
+use api::outcome::RecentOutcomes;
+use api::worker::{ONLY_LABEL, WorkerRecord, WorkerState};
 use triage::evidence::report::{Span, shorten};
-use web::fragments::{Button, Mark, Tone};
-use web::listings::{Choice, WorkerRow, Workers};
-use web::pages::{NavSection, WorkersPage};
+use triage::workers::{ListedWorker, WorkerHealth, own_labels};
+use web::fragments::{Button, Fact, Mark, Tone};
+use web::workers::WorkerRow;
 
-/// The most workers that a page shows.
-const SHOWN_WORKERS: usize = 500;
-/// The most labels, and the most resources, that are shown for one worker.
-const SHOWN_LABELS: usize = 24;
-/// Labels that begin with this are for Holdfast's programs, not for people.
-const INTERNAL_LABEL_PREFIX: &str = "holdfast/";
-
-/// The address of the list of the workers in `state`, or of all workers.
-fn href(state: Option<WorkerState>) -> String {
-    format!("/workers{}", query(&[("state", state.map_or("", WorkerState::as_str))]))
+/// How much of a worker is shown.
+struct Detail {
+    /// The most labels and resources together.
+    labels: usize,
+    label_chars: usize,
+    /// The most characters of a remark or an error.
+    text_chars: usize,
 }
 
-fn mark(state: WorkerState, has_leader: bool, are_lost_replaced: bool) -> Mark {
-    if state == WorkerState::Lost && are_lost_replaced {
-        return Mark::new(Tone::Idle, "lost, replaced");
-    }
+const IN_LIST: Detail = Detail { labels: 6, label_chars: 60, text_chars: 240 };
+const IN_FULL: Detail = Detail { labels: 200, label_chars: 400, text_chars: 2_000 };
 
-    let tone = match state {
+pub(super) fn in_list(model: &PageModel, worker: &ListedWorker<'_>) -> WorkerRow {
+    row(model, worker, &IN_LIST, "/workers")
+}
+
+pub(super) fn in_full(model: &PageModel, worker: &ListedWorker<'_>) -> WorkerRow {
+    row(model, worker, &IN_FULL, &href(worker.record))
+}
+
+fn href(worker: &WorkerRecord) -> String {
+    format!("/workers/{}", program::percent_encode(&worker.worker_id))
+}
+
+fn mark(worker: &ListedWorker<'_>, has_leader: bool) -> Mark {
+    let tone = match worker.health {
         // Without a leader, the worker's recorded state may be outdated.
         _ if !has_leader => Tone::Idle,
-        WorkerState::Active | WorkerState::Busy => Tone::Good,
-        WorkerState::Draining | WorkerState::Held => Tone::Warn,
-        WorkerState::Lost => Tone::Bad,
-        WorkerState::Stopped => Tone::Idle,
+        WorkerHealth::InService => Tone::Good,
+        WorkerHealth::Bad | WorkerHealth::Held | WorkerHealth::Failing | WorkerHealth::Draining => Tone::Warn,
+        WorkerHealth::Lost => Tone::Bad,
+        WorkerHealth::Replaced | WorkerHealth::Stopped => Tone::Idle,
     };
-    Mark::new(tone, state.as_str())
-}
-
-/// The workers, all or those in one state. `outcomes` is `None` if no node reports them.
-pub fn workers_page(
-    model: &PageModel,
-    state: Option<WorkerState>,
-    asked: &ClusterLookup<WorkerList>,
-    outcomes: Option<&WorkerOutcomes>,
-) -> WorkersPage {
-    let all: &[WorkerRecord] = asked.value().map_or(&[], |list| &list.workers);
-    let matching: Vec<&WorkerRecord> = all.iter().filter(|w| state.is_none_or(|s| w.state == s)).collect();
-    let choice = |wanted: Option<WorkerState>| Choice {
-        name: program::capital(wanted.map_or("all", WorkerState::as_str)),
-        count: match asked.value() {
-            Some(_) => grouped(all.iter().filter(|w| wanted.is_none_or(|s| w.state == s)).count() as u64),
-            None => String::new(),
-        },
-        href: href(wanted),
-        chosen: wanted == state,
-    };
-    let (empty, empty_hint) = match (asked.value(), state) {
-        (None, _) => (NO_LIST.to_owned(), ""),
-        (_, Some(state)) if !all.is_empty() => {
-            (format!("None of {} is {}", counted(all.len() as u64, "worker"), state.as_str()), "")
-        }
-        _ => (
-            "No workers yet".to_owned(),
-            "Start one with `holdfast worker` on a host that can run your tasks.",
-        ),
-    };
-
-    // The nodes report how many of the lost workers were replaced, but not which.
-    let lost_count = all.iter().filter(|worker| worker.state == WorkerState::Lost).count() as u64;
-    let are_lost_replaced = lost_count <= model.view.replaced_workers();
-    let shown = matching.iter().take(SHOWN_WORKERS);
-
-    let workers = Workers {
-        states: std::iter::once(None).chain(WorkerState::ALL.map(Some)).map(choice).collect(),
-        source: asked.source_notice(model),
-        rows: shown.map(|worker| row(model, worker, outcomes, are_lost_replaced)).collect(),
-        empty,
-        empty_hint,
-        automatic_hold: automatic_hold(model),
-        more: matching.len().saturating_sub(SHOWN_WORKERS),
-    };
-    WorkersPage { frame: super::polling_frame(model, "Workers", NavSection::Workers), workers }
+    Mark::new(tone, worker.state_in_words())
 }
 
 /// Whether there is a leader whose release supports holds.
@@ -94,7 +55,7 @@ fn can_hold(model: &PageModel) -> bool {
 }
 
 /// A sentence that says whether the cluster holds workers by itself, and the button that changes the setting.
-fn automatic_hold(model: &PageModel) -> Option<(&'static str, Button)> {
+pub(super) fn automatic_hold(model: &PageModel) -> Option<(&'static str, Button)> {
     if !can_hold(model) {
         return None;
     }
@@ -116,7 +77,7 @@ fn automatic_hold(model: &PageModel) -> Option<(&'static str, Button)> {
 ///
 /// A worker that the cluster holds automatically gets both. Such a worker still receives trial tasks, and pressing
 /// Hold stops those too.
-fn buttons(model: &PageModel, worker: &WorkerRecord) -> Vec<Button> {
+fn buttons(model: &PageModel, worker: &WorkerRecord, back: &str) -> Vec<Button> {
     if !can_hold(model) {
         return Vec::new();
     }
@@ -125,7 +86,7 @@ fn buttons(model: &PageModel, worker: &WorkerRecord) -> Vec<Button> {
     let is_in_service = matches!(worker.state, WorkerState::Active | WorkerState::Busy);
     let is_held_by_operator = !is_in_service && work.held_by_operator.contains(&worker.worker_id);
 
-    let worker_button = |label, action| button(label, action, &worker.worker_id, "/workers");
+    let worker_button = |label, action| button(label, action, &worker.worker_id, back);
     let hold = (!is_held_by_operator).then(|| worker_button("Hold", "hold-worker"));
     let release = (is_held_by_operator || worker.state == WorkerState::Held)
         .then(|| worker_button("Release", "release-worker"));
@@ -139,49 +100,55 @@ fn limit(worker: &WorkerRecord) -> Option<String> {
     Some(format!("Takes only tasks that require {}", shorten(&format!("{key}={value}"), 80)))
 }
 
-fn last_error(recent: &RecentOutcomes) -> Option<String> {
+fn last_error(recent: &RecentOutcomes, most_chars: usize) -> Option<String> {
     let error = recent.last_error.as_ref()?;
     let age = Span(recent.last_error_ago_ms? as f64 / 1_000.0);
-    Some(format!("Last error, {age} ago: {}", shorten(error, 300)))
+    Some(format!("Last error, {age} ago: {}", shorten(error, most_chars)))
 }
 
-fn row(
-    model: &PageModel,
-    worker: &WorkerRecord,
-    outcomes: Option<&WorkerOutcomes>,
-    are_lost_replaced: bool,
-) -> WorkerRow {
-    let recent = outcomes.and_then(|outcomes| outcomes.workers.get(&worker.worker_id));
-    let is_shown = |key: &str| key != ID_LABEL && !key.starts_with(INTERNAL_LABEL_PREFIX);
-    let labels = worker.labels.iter().filter(|(key, _)| is_shown(key));
-    let labels = labels.take(SHOWN_LABELS).map(|(k, v)| shorten(&format!("{k}={v}"), 80));
-    let resources: Vec<String> =
-        worker.resources.iter().take(SHOWN_LABELS).map(|(k, n)| format!("{} {k}", grouped(*n))).collect();
+fn last_seen(model: &PageModel, worker: &WorkerRecord) -> String {
+    match worker.last_seen_ms {
+        _ if model.view.leader.is_none() => "–".into(),
+        Some(ms) => format!("{} ago", Span(ms as f64 / 1_000.0)),
+        None => "no data".into(),
+    }
+}
+
+/// `back` is the page to which the buttons return.
+fn row(model: &PageModel, worker: &ListedWorker<'_>, detail: &Detail, back: &str) -> WorkerRow {
+    let record = worker.record;
+    let labels = own_labels(record).map(|(key, value)| format!("{key}={value}"));
+    let resources = record.resources.iter().map(|(name, amount)| format!("{} {name}", grouped(*amount)));
+    let labels = Vec::from_iter(labels.chain(resources));
+    let remark = model.view.work_health().and_then(|work| work.remark_on(record));
 
     WorkerRow {
-        id: shorten(&worker.worker_id, 120),
-        href: format!("/tasks{}", query(&[("worker", &worker.worker_id)])),
-        state: mark(worker.state, model.view.leader.is_some(), are_lost_replaced),
-        slots: format!("{} of {}", worker.running, worker.slots),
-        percent: percent_of(u64::from(worker.running), u64::from(worker.slots)),
-        types: shorten(&worker.types.join(", "), 160),
-        labels: labels.collect(),
-        limit: limit(worker),
-        remark: model
-            .view
-            .work_health()
-            .and_then(|work| work.remark_on(worker))
-            .map(|text| shorten(&text, 600)),
-        outcomes: recent.map(RecentOutcomes::in_words),
-        last_error: recent.and_then(last_error),
-        buttons: buttons(model, worker),
-        resources: if resources.is_empty() { "–".into() } else { shorten(&resources.join(", "), 160) },
-        host: shorten(worker.host.as_deref().unwrap_or_default(), 80),
-        registered: moment(worker.registered_at, model.view.at),
-        seen: match worker.last_seen_ms {
-            _ if model.view.leader.is_none() => "–".into(),
-            Some(ms) => format!("{} ago", Span(ms as f64 / 1_000.0)),
-            None => "no data".into(),
-        },
+        id: shorten(&record.worker_id, 120),
+        href: href(record),
+        state: mark(worker, model.view.leader.is_some()),
+        slots: format!("{} of {}", record.running, record.slots),
+        percent: percent_of(u64::from(record.running), u64::from(record.slots)),
+        labels: labels.iter().take(detail.labels).map(|label| shorten(label, detail.label_chars)).collect(),
+        more_labels: labels.len().saturating_sub(detail.labels),
+        limit: limit(record),
+        remark: remark.map(|text| program::capital(&shorten(&text, detail.text_chars))),
+        outcomes: worker.recent.map(RecentOutcomes::in_words),
+        last_error: worker.recent.and_then(|recent| last_error(recent, detail.text_chars)),
+        buttons: buttons(model, record, back),
+        host: shorten(record.host.as_deref().unwrap_or_default(), 80),
+        seen: last_seen(model, record),
     }
+}
+
+/// What only the worker's own page shows.
+pub(super) fn facts(model: &PageModel, worker: &WorkerRecord) -> Vec<Fact> {
+    let fact = |name: &str, value: &str| Fact { name: name.to_owned(), value: shorten(value, 400) };
+    let registered = moment(worker.registered_at, model.view.at).text;
+    vec![
+        fact("Host", worker.host.as_deref().unwrap_or("–")),
+        fact("Process", worker.instance.as_deref().unwrap_or("–")),
+        fact("Task types", &worker.types.join(", ")),
+        fact("Registered", &format!("{registered} UTC")),
+        fact("Last seen", &last_seen(model, worker)),
+    ]
 }
