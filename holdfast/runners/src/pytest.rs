@@ -39,6 +39,7 @@ const PLUGIN: &[(&str, &str)] = sources![
     "holdfast_plugin/batch.py",
     "holdfast_plugin/controller.py",
     "holdfast_plugin/environment.py",
+    "holdfast_plugin/fixtures.py",
     "holdfast_plugin/groups.py",
     "holdfast_plugin/identity.py",
     "holdfast_plugin/interruption.py",
@@ -86,6 +87,8 @@ enum BatchEvent {
     /// The running test has not failed, and now tears down fixtures that it shares with earlier tests.
     EndsScope(String),
     Ended(Option<TestResult>),
+    /// The seconds that shared fixtures took during the test that is about to end.
+    Fixtures(BTreeMap<String, f64>),
     Recorded(String),
     Read(crate::VariableReads),
     Deferred(bool),
@@ -283,6 +286,11 @@ pub fn read(
                 };
                 failed.extend(verdict.outcome.is_bad().then(|| verdict.test.clone()));
                 tests.push(verdict);
+            }
+            BatchEvent::Fixtures(spent) => {
+                for (name, seconds) in spent {
+                    *supplement.fixtures.entry(name).or_default() += seconds;
+                }
             }
             BatchEvent::Recorded(chunk) => supplement.recording.push(chunk),
             BatchEvent::Read(reads) => supplement.reads.merge(&reads),

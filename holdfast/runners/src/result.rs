@@ -67,6 +67,8 @@ pub struct Supplement {
     pub unset: BTreeSet<String>,
     /// The variables that the tests asked for. Only pytest reports them.
     pub reads: VariableReads,
+    /// The seconds of each fixture that several tests share, by name. Only pytest reports them.
+    pub fixtures: BTreeMap<String, f64>,
     /// Whether `verdicts`, `details` and `suites` were dropped for their size, and no `recording` makes up for them.
     pub is_truncated: bool,
     /// pytest's own reports, for the controller. Only the plugin reads them.

@@ -23,6 +23,7 @@
 use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
 use super::blocked_start;
 use super::collections::Collection;
+use super::phases::Phases;
 use super::process::{self, Spec};
 use super::returns::{self, Outgoing, Transfer};
 use super::run_remains::RunRemains;
@@ -61,6 +62,8 @@ struct Batch<'a> {
     task: &'a LeasedTask,
     /// When the worker began the task.
     began: Instant,
+    /// How long the worker then took to get the run's files and to find the runner.
+    preparing: Duration,
     trace: Option<Context>,
     runner: Runner,
     /// The runner's executable on this worker.
@@ -258,7 +261,8 @@ impl<'a> Batch<'a> {
                 worker.returns.remember(runners::Mask::of(&test_batch.env));
             }
         }
-        Batch { worker, task, began, trace, runner, program, test_batch, context, workspace_use }
+        let preparing = began.elapsed();
+        Batch { worker, task, began, preparing, trace, runner, program, test_batch, context, workspace_use }
     }
 
     fn workspace(&self) -> Option<&Arc<Workspace>> {
@@ -483,9 +487,14 @@ impl<'a> Batch<'a> {
     ) -> Option<AttemptReport> {
         let Turn { mut report, written, resources, leftovers, .. } =
             self.await_turn(&mut process, taken_back).await?;
+        let turn_ended = Instant::now();
         report.supplement.preparation = self.preparation();
         self.add_deleted_files(&mut report).await;
         report.supplement.returned = self.return_files(written, taken_back).await;
+
+        let mut resources = resources.unwrap_or_default();
+        let fixtures = &report.supplement.fixtures;
+        Phases { preparing: self.preparing, fixtures, returning: turn_ended.elapsed() }.add_to(&mut resources);
 
         report.supplement.has_leftovers = run_remains.keep_leftovers(leftovers);
         if report.supplement.stays {
@@ -493,7 +502,7 @@ impl<'a> Batch<'a> {
         }
 
         self.record_test_spans(&report.result);
-        let mut encoded = spawn_blocking(move || attempt_report(report, resources)).await.ok()?;
+        let mut encoded = spawn_blocking(move || attempt_report(report, Some(resources))).await.ok()?;
         if let Some(run_name) = self.run_name() {
             encoded.attributes.push(("cicd.pipeline.run.id", run_name.to_owned().into()));
         }

@@ -38,6 +38,7 @@ pub mod lease_set;
 mod leftovers;
 mod metrics;
 pub mod output;
+mod phases;
 pub mod process;
 mod reaper;
 pub mod registration;

@@ -9,7 +9,7 @@
 //!
 //! The plan also needs the length of the tests' names, because a batch's result names each test and has a size limit.
 
-use api::run::{BatchResult, RunPage, TestBatch, TestHistoryPage};
+use api::run::{RunPage, TestBatch, TestHistoryPage};
 use api::task::{TaskPage, TaskRecord};
 use client::{Client, ClientError};
 use program::percent_encode;
@@ -181,9 +181,11 @@ fn overhead_seconds(task: &TaskRecord, runner: Runner) -> Option<f64> {
         return None;
     }
 
-    let result: BatchResult = serde_json::from_str(task.result.as_ref()?.get()).ok()?;
+    // Fixtures don't count, because a further batch need not set them up again.
+    let BatchReport { result, supplement } = BatchReport::decode(task.result.as_ref()?.get())?;
     let test_seconds: f64 = result.tests.iter().map(|test| test.seconds).sum();
-    Some((result.duration_seconds - test_seconds).max(0.0))
+    let fixture_seconds: f64 = supplement.fixtures.values().sum();
+    Some((result.duration_seconds - test_seconds - fixture_seconds).max(0.0))
 }
 
 #[cfg(test)]

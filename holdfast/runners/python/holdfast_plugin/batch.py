@@ -14,6 +14,7 @@ import pytest
 
 from . import artifacts, junit, lifetime, passed, reports
 from .artifacts import override
+from .fixtures import SharedFixtures
 from .identity import Identities
 from .interruption import Interruption
 from .reads import Reads
@@ -28,6 +29,7 @@ ABSENT = "is not on the worker: it is ignored or excluded, or the worker tests a
 
 class RunningTest:
     def __init__(self, item: Any, wanted: Dict[str, Any], position: int) -> None:
+        self.item = item
         self.name: str = wanted["name"]
         # A rerun brings the rest of its group along, whose verdicts are known already.
         self.is_asked: bool = wanted["is_asked"]
@@ -56,6 +58,7 @@ class Batch:
         self.has_wide_fixtures = False
         passed.capture_output_in(job["folder"])
         self.reads = Reads()
+        self.shared_fixtures = SharedFixtures()
         self.open(job)
 
     def open(self, job: Dict[str, Any]) -> None:
@@ -166,6 +169,8 @@ class Batch:
     def prepare_tests(self) -> None:
         self.reads.end_collection()
         self.collected = list({id(item): item for item in self.session.items + self.collected}.values())
+        self.shared_fixtures.suite = self.collected
+        self.config.pluginmanager.register(self.shared_fixtures)
         self.junit = junit.Collector.install(self.config, self.has_junit) if self.recording else None
         for fixture in lifetime.output_cleaners(self.session) if self.run.get("has_cleaned") else ():
             fixture.func = lambda **_: None
@@ -309,6 +314,9 @@ class Batch:
         if self.recording and self.files:
             self.files.record_new(self.recording, test.is_asked)
         self.reads.report_new(self.journal)
+        in_fixtures = self.shared_fixtures.settle(test.item, verdict)
+        if in_fixtures:
+            self.journal.write(fixtures=in_fixtures)
         self.journal.write(ended=verdict and {"test": test.name, **verdict})
 
     def pytest_keyboard_interrupt(self, excinfo: Any) -> None:

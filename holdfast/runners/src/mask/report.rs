@@ -44,6 +44,7 @@ impl Mask {
         let texts: Vec<&String> = verdict_texts.chain(&result.error).chain([&result.output]).collect();
         supplement.unset.retain(|word| texts.iter().any(|text| text.contains(word)));
         supplement.reads.names.retain(|name| self.text(name) == *name);
+        supplement.fixtures.retain(|name, _| self.text(name) == *name);
         for file in &mut supplement.changed {
             if let Some(name) = file.file_name().and_then(|name| name.to_str()) {
                 file.set_file_name(self.text(name));

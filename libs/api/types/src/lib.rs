@@ -52,6 +52,7 @@ pub mod run;
 pub mod service;
 pub mod start;
 pub mod task;
+pub mod timeline;
 pub mod tree;
 pub mod trends;
 pub mod unique;

@@ -327,7 +327,7 @@ pub struct RunningBatches {
     pub batches: Vec<RunningBatch>,
 }
 
-/// What one worker did for a run. Only the last result of each test counts.
+/// What one worker did for a run. Except in `flaky`, only the last result of each test counts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct RunWorker {
     /// The worker's id.
@@ -336,7 +336,7 @@ pub struct RunWorker {
     pub tests: u64,
     /// How many of the worker's tests failed or could not be run.
     pub failed: u64,
-    /// How many of the worker's tests passed in a rerun, after they had failed.
+    /// How many tests failed on this worker, and then passed in a rerun on any worker.
     pub flaky: u64,
     /// The total duration of the worker's tests.
     pub seconds: f64,
@@ -479,7 +479,8 @@ pub struct TestResult {
     pub test: String,
     /// How the test ended.
     pub outcome: TestOutcome,
-    /// How long the test took, including its setup and teardown.
+    /// How long the test took, including its own setup and teardown. With pytest, a session's fixtures are left out, and
+    /// the setup of a module's or a class's is divided among its tests.
     pub seconds: f64,
     /// Why the test failed or was skipped, in one line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
