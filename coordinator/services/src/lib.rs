@@ -32,4 +32,5 @@ pub mod self_repair;
 pub mod start_watch;
 pub mod statements;
 pub mod submissions;
+pub mod timeline;
 pub mod trouble;

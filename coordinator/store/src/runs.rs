@@ -266,10 +266,22 @@ impl Store {
     /// What each worker did for a run, those with the most failures first.
     pub fn run_workers(&self, run: u64, limit: usize) -> Result<Vec<RunWorker>, StoreError> {
         let flaky = flaky_sql();
+
+        // A flaky test counts against the worker on which it failed. Its last verdict is from the one on which it passed.
+        let last_verdicts = format!(
+            "SELECT t.worker_id, count(*) AS ended, count(*) FILTER (t.outcome IN ('failed', 'error')) AS bad,
+                 sum(t.seconds) AS total {LAST_VERDICTS} GROUP BY t.worker_id"
+        );
+        let flaky_failures = format!(
+            "SELECT f.worker_id, count(DISTINCT f.test) AS flaky FROM tests f
+             WHERE f.run = {run} AND NOT f.again AND f.outcome IN ('failed', 'error')
+                 AND f.test IN (SELECT t.test FROM tests t WHERE t.run = {run} AND {flaky})
+             GROUP BY f.worker_id"
+        );
         let sql = format!(
-            "SELECT t.worker_id, count(*), count(*) FILTER (t.outcome IN ('failed', 'error')) AS bad,
-                 count(*) FILTER ({flaky}), sum(t.seconds)
-             {LAST_VERDICTS} GROUP BY t.worker_id ORDER BY bad DESC, t.worker_id LIMIT {limit}"
+            "SELECT worker_id, coalesce(ended, 0), coalesce(bad, 0), coalesce(flaky, 0), coalesce(total, 0)
+             FROM ({last_verdicts}) l FULL JOIN ({flaky_failures}) f USING (worker_id)
+             ORDER BY 3 DESC, 4 DESC, 1 LIMIT {limit}"
         );
         let worker = |row: &duckdb::Row| {
             Ok(RunWorker {

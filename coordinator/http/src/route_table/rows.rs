@@ -11,7 +11,7 @@ use crate::routes::tasks::{ListQuery, Nothing, Repeated};
 use crate::routes::{
     admin, auth, backup, check_in, cluster, conditions, config, containment, divergence, events, health,
     history, logs, maintenance, named_leases, probe, results, revocations, runs, settings, spare, status,
-    tasks, trends, upgrade, work, workers,
+    tasks, timeline, trends, upgrade, work, workers,
 };
 use api::ErrorCode::{
     ChangePending, DiskFull, IdempotencyKeyReused, InvalidState, LeaseHeld, Maintenance as InMaintenance,
@@ -237,6 +237,10 @@ fn run_rows() -> Vec<Endpoint> {
         get("/api/runs/{run}/workers", VIEW, "What each worker did for a run.", runs::workers)
             .query::<Freshness>()
             .gives::<run::RunWorkers>(200, "The workers, those with the most failures first.")
+            .refuses(&[UnknownRun, Unavailable]),
+        get("/api/runs/{run}/timeline", VIEW, "Where a run's time went.", timeline::show)
+            .query::<Freshness>()
+            .gives::<api::timeline::RunTimeline>(200, "The parts of its critical path, and what its workers did.")
             .refuses(&[UnknownRun, Unavailable]),
         get("/api/runs/{run}/running", VIEW, "What of a run is with workers now.", runs::running)
             .gives::<run::RunningBatches>(200, "The first thousand, the longest running first.")

@@ -27,6 +27,7 @@ pub mod settings;
 pub mod spare;
 pub mod status;
 pub mod tasks;
+pub mod timeline;
 pub mod trends;
 pub mod upgrade;
 pub mod variables;

@@ -236,7 +236,7 @@ fn full_record_in_memory(app: &App, run: u64) -> Option<RunRecord> {
 }
 
 /// The record of a run in memory, without the field `spec.origin`, which can be large.
-fn brief_record_in_memory(app: &App, run: u64) -> Option<RunRecord> {
+pub(super) fn brief_record_in_memory(app: &App, run: u64) -> Option<RunRecord> {
     let with_origin = false;
     app.node.machine().run(run).map(|found| found.record(with_origin))
 }
@@ -255,7 +255,7 @@ fn number_in_memory(app: &App, run_ref: &str) -> Option<u64> {
 }
 
 /// The number of a run in memory or in the store.
-async fn number_in_memory_or_store(app: &App, run_ref: &str) -> ApiResult<u64> {
+pub(super) async fn number_in_memory_or_store(app: &App, run_ref: &str) -> ApiResult<u64> {
     match number_in_memory(app, run_ref) {
         Some(run) => Ok(run),
         None => stored_number(app, run_ref).await,
@@ -273,7 +273,7 @@ async fn stored_number(app: &App, run_ref: &str) -> ApiResult<u64> {
 
 /// Whether to answer a query about this run while the store is being migrated. A run that is still in memory is
 /// answered, because the `holdfast` command that started the run needs to read its tests.
-fn while_migrating(app: &App, run_ref: &str) -> WhileMigrating {
+pub(super) fn while_migrating(app: &App, run_ref: &str) -> WhileMigrating {
     if number_in_memory(app, run_ref).is_some() { WhileMigrating::Answer } else { WhileMigrating::Refuse }
 }
 

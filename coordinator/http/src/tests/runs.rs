@@ -86,6 +86,10 @@ async fn a_run_counts_its_tests_and_shows_each() {
         assert_eq!(code(&live.get(&format!("/api/tests/trends?{query}")).await), "validation", "{query}");
     }
     assert_eq!(live.get("/api/results/counts").await.body["tasks"], json!({"completed": 2}));
+    let timeline = live.get("/api/runs/1/timeline").await.body;
+    let bars = &timeline["lanes"][0]["bars"];
+    assert_eq!((&bars[0]["tests"], &bars[1]["task_id"]), (&json!(3), &json!("b2")), "{timeline}");
+    assert_eq!(code(&live.get("/api/runs/9/timeline").await), "unknown_run");
 
     assert_eq!(live.act("/api/runs/ci%2F7/attend").await.body["state"], "running");
     assert_eq!(live.act("/api/runs/1/end").await.body["state"], "finished");
@@ -259,5 +263,32 @@ async fn a_batch_that_is_cancelled_and_cut_again_leaves_no_mark_on_the_verdicts(
     assert_eq!(run["spec"]["labels"]["branch"], "main");
     assert_eq!(live.get("/api/runs/1/tests").await.body["total"], 3);
     assert_eq!(live.get("/api/tests/history?order=flaky&only_flaky=true").await.body["total"], 0);
+    live.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flaky_test_counts_against_the_worker_on_which_it_failed() {
+    let live = Live::leading().await;
+    start(&live, "r", json!({})).await;
+    let mut rerun = batch("b2", 1, &["a"]);
+    rerun["config"]["again"] = "failed".into();
+
+    for (task, worker, outcome) in [(batch("b1", 1, &["a"]), "first", "failed"), (rerun, "second", "passed")] {
+        let labels = json!({"name": worker});
+        let registration = json!({"worker_id": worker, "slots": 1, "types": ["tests"], "labels": labels});
+        assert_eq!(live.post("/api/workers/register", registration).await.status, 200);
+        let mut task = task;
+        task["requirements"] = json!({"labels": labels});
+        let path = format!("/api/tasks/{}/result", task["task_id"].as_str().unwrap());
+        assert_eq!(live.post("/api/tasks", task).await.status, 201);
+        let token = tokens(&live.lease(worker, 1, 10_000, &[]).await)[0];
+        assert_eq!(live.post(&path, verdicts(worker, token, &[("a", outcome)])).await.status, 200);
+    }
+
+    let expected = json!([
+        {"worker_id": "first", "tests": 0, "failed": 0, "flaky": 1, "seconds": 0.0},
+        {"worker_id": "second", "tests": 1, "failed": 0, "flaky": 0, "seconds": 0.5},
+    ]);
+    assert_eq!(live.get("/api/runs/1/workers").await.body["workers"], expected);
     live.end().await;
 }
