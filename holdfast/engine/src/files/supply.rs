@@ -85,8 +85,10 @@ pub struct Supply<'a> {
     required: Notify,
     /// Whether the tree is sent without waiting for a worker to want it.
     is_required: Cell<bool>,
-    /// True while the missing pieces are being looked up or sent.
-    is_sending: Cell<bool>,
+    /// Set while the missing pieces are being looked up or sent.
+    sending_since: Cell<Option<Instant>>,
+    /// How long the earlier checks took.
+    time_sent: Cell<Duration>,
     /// What has become of the offered tree. [`Supply::deliver`] and [`Supply::failure`] wait for it to change.
     state: watch::Sender<State>,
 }
@@ -100,7 +102,8 @@ impl<'a> Supply<'a> {
             replaced: Notify::new(),
             required: Notify::new(),
             is_required: Cell::new(false),
-            is_sending: Cell::new(false),
+            sending_since: Cell::new(None),
+            time_sent: Cell::default(),
             state: watch::Sender::default(),
         }
     }
@@ -108,7 +111,7 @@ impl<'a> Supply<'a> {
     /// Makes this the tree that is sent when a worker wants it. With `None`, nothing is sent.
     pub fn offer(&self, snapshot: Option<Arc<Snapshot>>) {
         self.offered.replace(snapshot);
-        self.is_sending.set(false);
+        self.stop_sending();
         self.state.send_replace(State::Unsent);
         self.replaced.notify_one();
     }
@@ -121,7 +124,17 @@ impl<'a> Supply<'a> {
     }
 
     pub fn is_sending(&self) -> bool {
-        self.is_sending.get()
+        self.sending_since.get().is_some()
+    }
+
+    /// How long this has been sending, in all.
+    pub fn time_sending(&self) -> Duration {
+        self.time_sent.get() + self.sending_since.get().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    fn stop_sending(&self) {
+        self.time_sent.set(self.time_sending());
+        self.sending_since.set(None);
     }
 
     /// Requires the tree, and waits until the nodes have it.
@@ -202,9 +215,9 @@ impl<'a> Supply<'a> {
     /// A failure to send ends the run only if a worker keeps waiting for the tree. In that case this never returns, and
     /// the run learns of the failure from [`Supply::failure`].
     async fn check_and_send(&self, snapshot: &Arc<Snapshot>) -> bool {
-        self.is_sending.set(true);
+        self.sending_since.set(Some(Instant::now()));
         let outcome = self.send_missing(snapshot).await;
-        self.is_sending.set(false);
+        self.stop_sending();
 
         let error = match outcome {
             Ok(sent_pieces) => {

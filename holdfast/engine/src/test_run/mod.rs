@@ -14,6 +14,7 @@
 
 mod activities;
 mod history;
+mod lead_in;
 pub mod origin;
 mod plan;
 mod planner;
@@ -43,12 +44,14 @@ use crate::submit::writing;
 use crate::variables::{EnvOption, Passed, stored};
 use api::name::one_line;
 use api::run::{
-    DEFAULT_GRACE_SECONDS, DEFAULT_STUCK_AFTER_SECONDS, NewRun, NotCollected, PREPARING_LABEL, RunRecord,
+    DEFAULT_GRACE_SECONDS, DEFAULT_STUCK_AFTER_SECONDS, NewRun, NotCollected, PREPARING_LABEL, RunPage, RunRecord,
 };
 use api::task::MAX_PRIORITY;
+use api::timeline::{LEAD_IN_LABEL, Part};
 use cli_base::print::Stream;
 use cli_base::{CliError, ClusterArgs, pair, print};
 use history::History;
+use lead_in::LeadIn;
 use origin::{Choice, Origin, RerunSelection};
 use report::Report;
 use returns::Returns;
@@ -71,6 +74,7 @@ const MIN_START_SECONDS: f64 = 0.05;
 const SHOWN_GONE: usize = 5;
 /// The maximum length of a run's name if the user gave none.
 const MAX_NAME_CHARS: usize = 80;
+const WAITING_FOR_CLUSTER: &str = "waiting for the cluster to answer";
 /// The variable that fixes the order of Python's sets.
 const HASH_SEED_VARIABLE: &str = "PYTHONHASHSEED";
 /// Options of Rust's test programs, which cargo takes only after `--`.
@@ -246,6 +250,8 @@ struct RunSetup {
     gone: Vec<String>,
     /// The labels of the run's record.
     labels: BTreeMap<String, String>,
+    /// How much longer the client waits for the cluster to start the run.
+    patience: Duration,
 }
 
 impl RunSetup {
@@ -398,11 +404,12 @@ impl TestCommand {
         let bring_back = returns::patterns(&self.bring_back)?;
 
         // List the tests, and have the workers prepare.
+        let mut lead_in = LeadIn::since(began);
         let mut files = SuiteFiles::of(self, &cwd)?;
         let mut setup = tokio::select! {
             biased;
             signal = &mut stop => return Err(CliError::CouldNotTell(format!("{signal} before any test ran"))),
-            setup = self.prepare(run, &mut files, supply, &choice) => setup?,
+            setup = self.prepare(run, &mut files, supply, &choice, &mut lead_in) => setup?,
             never = screen.break_silence() => match never {},
         };
         if !self.detach
@@ -429,13 +436,15 @@ impl TestCommand {
         }
 
         // Start the run in the cluster.
-        let new_run = self.new_run(run, &setup, repeats);
-        let record = StartedRun::start(client, &new_run, run::GIVE_UP, screen).await?;
+        lead_in.lap(Part::Other);
+        let mut new_run = self.new_run(run, &setup, repeats);
+        new_run.labels.insert(LEAD_IN_LABEL.to_owned(), lead_in.label());
+        let record = StartedRun::start(client, &new_run, setup.patience, screen).await?;
         run.number = record.number;
         let page = setup.page_prefix.as_ref().map(|prefix| format!("{prefix}{}", record.number));
         let title = format!("run {}  {}", record.number, page.as_deref().unwrap_or_default());
         screen.remark(title.trim_end());
-        let trace = RunSpan::begin(&run.run_id);
+        let mut trace = RunSpan::begin(&run.run_id, began);
         run.traced_client = trace.client(client);
 
         // Plan the batches. A detached run only submits them.
@@ -496,6 +505,7 @@ impl TestCommand {
         let out = stream.writer();
         report.result_palette = stream.palette();
         let code = report.conclude(took, &ended, out);
+        trace.add_timeline(client, record.number).await;
         trace.end(&setup.project, record.number, code).await;
         let hint = if code == 0 { String::new() } else { format!("      again: {retry_command}") };
         out(format!("{title}{hint}").trim_end());
@@ -584,13 +594,17 @@ impl TestCommand {
         files: &mut SuiteFiles<'_>,
         supply: &Supply<'_>,
         choice: &Choice,
+        lead_in: &mut LeadIn,
     ) -> Result<RunSetup, CliError> {
         let Run { client, screen, .. } = *run;
         let cwd = &PathBuf::from(&run.cwd);
         let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
-        screen.set_activity("waiting for the cluster to answer");
+        screen.set_activity(WAITING_FOR_CLUSTER);
+        lead_in.lap(Part::Other);
         run.find_workers(&project).await?;
         self.offer_passed(run).await?;
+        lead_in.lap_of_request();
+
         // A worker that sees this file knows that it shares the project's folder, and needs no copy.
         files.write_proof(&run.run_id);
         let mut request = self.list_request(PathBuf::from(&run.program), cwd, run.context.slot_count, choice);
@@ -627,6 +641,11 @@ impl TestCommand {
             tokio::join!(self.list(request.clone()), prepare_workers_early, self.pages.find(client));
         let ListedSuite { mut listing, controller, listing_duration } = listed?;
         let history = history?;
+
+        // Beside the listing, the client has read the files and asked the cluster. Either may have taken longer.
+        lead_in.charge(Part::Collecting, listing_duration);
+        lead_in.charge(Part::Sending, files.read_in);
+        lead_in.lap(Part::Other);
         screen.set_activity("still getting the files to the workers");
 
         // Listing may have built or generated files, so only now is it certain what the tests need.
@@ -636,6 +655,7 @@ impl TestCommand {
         files.add_built(&mut listing);
         let has_new_files = run.read_files(files, supply).await?;
         let git = git.await;
+        lead_in.lap(Part::Sending);
         run.note_checkout(&git);
         if has_new_files {
             run.ask_workers(files, supply).await;
@@ -656,6 +676,8 @@ impl TestCommand {
 
         let start_seconds = self.start_seconds(&listing, listing_duration, &history);
         let batch_count = run.planner(&listing, &history, start_seconds).unsent().len();
+        lead_in.lap(Part::Other);
+        let sent_before = supply.time_sending();
         let slowest_preparation = run.wait_until_prepared(batch_count, files, supply).await?;
 
         // The client of a detached run is gone by the time that a worker asks for files, so the nodes get them now.
@@ -664,8 +686,15 @@ impl TestCommand {
             supply.deliver().await.map_err(|error| CliError::CouldNotTell(error.to_string()))?;
         }
 
+        lead_in.charge(Part::Sending, supply.time_sending().saturating_sub(sent_before));
+        lead_in.lap(Part::Preparing);
+
+        screen.set_activity(WAITING_FOR_CLUSTER);
+        let patience = wait_for_leader(client).await;
+        lead_in.lap_of_request();
+
         let labels = run_labels(files, &git, slowest_preparation);
-        Ok(RunSetup { listing, start_seconds, controller, history, project, page_prefix, gone, labels })
+        Ok(RunSetup { listing, start_seconds, controller, history, project, page_prefix, gone, labels, patience })
     }
 
     /// Narrows the listing to the chosen tests, and adapts it to this command's options. Fails if nothing is left.
@@ -742,6 +771,16 @@ impl TestCommand {
         };
         history.start_seconds.unwrap_or(guess).max(MIN_START_SECONDS)
     }
+}
+
+/// Waits until the cluster has a leader, and returns what is left of the time in which a run must start.
+///
+/// The request that starts a run can't change while it is repeated. So it can name an outage only if that is over.
+async fn wait_for_leader(client: &client::Client) -> Duration {
+    let began = Instant::now();
+    // An error is ignored, because starting the run meets the same error and reports it.
+    let _ = client.with_deadline(run::GIVE_UP).get::<RunPage>("/api/runs?limit=1").await;
+    run::GIVE_UP.saturating_sub(began.elapsed())
 }
 
 /// Returns the labels of the run's record: the version of the project, and how long it took to prepare the files.

@@ -1,13 +1,15 @@
 //! Traces a run as one OpenTelemetry span, if the environment names a collector.
 //!
-//! The spans of the batches are children of the run's span, which in turn is a child of the CI job's span.
+//! The spans of the batches are children of the run's span, which in turn is a child of the CI job's span. So are the
+//! stretches of the run's critical path.
 
+use api::timeline::RunTimeline;
 use client::Client;
 use otlp::context::TRACEPARENT_VARIABLE;
 use otlp::{Export, Origin, Span, SpanKind};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// How long the command waits at its end for the span to reach the collector.
+/// How long the command waits at its end for the run's timeline, and then for the spans to reach the collector.
 const FLUSH_LIMIT: Duration = Duration::from_secs(3);
 
 /// The span of a run that has not ended.
@@ -15,11 +17,13 @@ pub struct RunSpan {
     export: Export,
     /// `None` if the run is not traced.
     span: Option<Span>,
+    /// When the client began to work on the run.
+    began: Instant,
 }
 
 impl RunSpan {
     /// Begins the span. It is a child of the caller's span, if `TRACEPARENT` names one.
-    pub fn begin(run_id: &str) -> RunSpan {
+    pub fn begin(run_id: &str, began: Instant) -> RunSpan {
         let origin = Origin { name: run_id.to_owned(), ..Origin::of_this_process("holdfast") };
         // The sampling ratio is 1, because a user who names a collector for one run wants to see that run.
         let export = Export::from_environment(&origin, 1.0);
@@ -27,9 +31,9 @@ impl RunSpan {
 
         let caller = std::env::var(TRACEPARENT_VARIABLE).ok();
         let parent = export.tracer().accept(caller.as_deref(), true);
-        let span = parent.and_then(|parent| export.tracer().span("run", SpanKind::Client, parent));
+        let span = parent.and_then(|parent| export.tracer().span_since("run", SpanKind::Client, parent, began.elapsed()));
         let span = span.map(|span| span.with("cicd.pipeline.run.id", run_id.to_owned()));
-        RunSpan { export, span }
+        RunSpan { export, span, began }
     }
 
     /// Returns a client whose requests belong to the run's span, or to the caller's trace if the run has no span.
@@ -38,6 +42,24 @@ impl RunSpan {
             Some(span) => client.with_traceparent(&span.context().traceparent()),
             None => crate::submit::in_callers_trace(client),
         }
+    }
+
+    /// Adds a child span for each stretch of the critical path, such as `run.waiting`. The run must have ended.
+    pub async fn add_timeline(&mut self, client: &Client, number: u64) {
+        let Some(span) = &mut self.span else { return };
+        span.end();
+        let path = format!("/api/runs/{number}/timeline");
+        // The nodes may be out of reach, or of a release without timelines.
+        let Ok(timeline) = client.with_deadline(FLUSH_LIMIT).get::<RunTimeline>(&path).await else { return };
+
+        let duration = |seconds: f64| Duration::try_from_secs_f64(seconds).unwrap_or_default();
+        for stretch in &timeline.path {
+            let name = format!("run.{}", stretch.part.as_str());
+            let age = self.began.elapsed().saturating_sub(duration(stretch.from));
+            let child = self.export.tracer().span_since(name, SpanKind::Internal, span.context().into(), age);
+            drop(child.map(|child| child.lasted(duration(stretch.seconds))));
+        }
+        span.put("holdfast.run.summary", timeline.summary);
     }
 
     /// Ends the span with the run's number and exit code, and sends it to the collector.
