@@ -1,5 +1,6 @@
 //! PURE. Compares two runs of the same tests, for `holdfast runs compare`.
 
+use super::time::TimeComparison;
 use api::run::RunTest;
 use cli_base::print;
 use cli_base::style::{Palette, Tone};
@@ -26,6 +27,9 @@ pub struct Difference {
     pub gone: Vec<String>,
     /// Each slower test with its seconds in the earlier and in the later run. The greatest slowdown comes first.
     pub slower: Vec<(String, f64, f64)>,
+    /// What both runs spent their time on. `None` if the nodes have no timelines.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time: Option<TimeComparison>,
 }
 
 /// Whether the test counts as a failure. A flaky test does not.
@@ -114,6 +118,7 @@ impl Difference {
                 lines.push(format!("  and {} more", tests.len() - MAX_SHOWN));
             }
         }
+        lines.extend(self.time.iter().flat_map(|time| time.describe(palette)));
 
         if lines.is_empty() {
             lines.push("no difference".to_owned());

@@ -10,6 +10,7 @@
 mod compare;
 mod files;
 mod retry;
+mod time;
 mod verdicts;
 
 use crate::history_read;
@@ -35,7 +36,7 @@ const SHOWN_FAILURES: usize = 100;
 pub enum RunsCommand {
     /// List runs, the newest first.
     List(ListCommand),
-    /// Show a run with its failed and flaky tests, and what is running now.
+    /// Show a run with where its time went, its failed and flaky tests, and what is running now.
     Show(RunArgs),
     /// Run a run's tests again, as a new run. For a run of `submit`, queue its failed and cancelled tasks again.
     Retry(RetryCommand),
@@ -49,7 +50,7 @@ pub enum RunsCommand {
     Slow(SlowCommand),
     /// List the tests that were flaky in the last runs of a project.
     Flaky(FlakyCommand),
-    /// Compare the tests of two runs: what fails now, what passes again, what is new, gone or slower.
+    /// Compare two runs: what fails now, what passes again, what is new, gone or slower, and where their time went.
     ///
     /// Exit code 0: no test fails that did not fail before. 1: one does. 2: unknown, as when the later run lacks results.
     Compare(CompareCommand),
@@ -223,7 +224,7 @@ fn outcome_summary(run: &RunRecord) -> String {
 /// Formats how long the run took, or has taken so far.
 fn elapsed_time(run: &RunRecord) -> String {
     let until = run.finished_at.unwrap_or_else(jiff::Timestamp::now);
-    let lasted = until.duration_since(run.started_at).unsigned_abs();
+    let lasted = until.duration_since(run.began_at()).unsigned_abs();
     print::duration(lasted)
 }
 
@@ -275,16 +276,29 @@ impl ListCommand {
     }
 }
 
+/// The output of `runs show --json`.
+#[derive(serde::Serialize)]
+struct RunWithTimeline {
+    #[serde(flatten)]
+    run: RunRecord,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeline: Option<api::timeline::RunTimeline>,
+}
+
 impl RunArgs {
     async fn show(self) -> Result<u8, CliError> {
         let client = self.cluster.client()?;
         let run = fetch_record(&client, &self.run).await?;
+        let timeline = time::fetch(&client, number_of(&run)).await;
         if self.cluster.json {
-            print::json(&run);
+            print::json(&RunWithTimeline { run, timeline });
             return Ok(0);
         }
 
         show_fields(&run);
+        if let Some(timeline) = &timeline {
+            time::show(timeline);
+        }
         show_collection_errors(&run);
         if run.spec.tests > 0 {
             show_failed_tests(&client, &run).await?;
@@ -617,6 +631,11 @@ impl CompareCommand {
         let (earlier_tests, later_tests) =
             tokio::try_join!(verdicts::all(&client, &earlier), verdicts::all(&client, &later))?;
         let mut difference = compare::Difference::between(&earlier_tests, &later_tests);
+
+        let timelines = tokio::join!(time::fetch(&client, earlier.run), time::fetch(&client, later.run));
+        if let (Some(earlier), Some(later)) = timelines {
+            difference.time = Some(time::TimeComparison::between(earlier, later));
+        }
 
         // A new collection error counts as a failure. Otherwise the tests in that place would only be listed as gone.
         for broken in &later.spec.not_collected {

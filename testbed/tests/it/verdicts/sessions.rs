@@ -258,3 +258,34 @@ def pytest_sessionstart(): pass
         project.expect(&format!("{line}{more}"), 1, &[said, "\n1 passed, 1 with an error in "]);
     }
 }
+
+#[test]
+fn a_shared_fixture_is_set_up_and_no_tests_own_time() {
+    let conftest = r#"
+import time, pytest
+@pytest.fixture(scope="session", autouse=True)
+def database(): time.sleep(2)
+@pytest.fixture(scope="module", autouse=True)
+def tables():
+    time.sleep(1)
+    yield
+    time.sleep(1)
+"#;
+    let tests = "for n in range(20): globals()[f'test_{n}'] = lambda: None";
+    let Some(project) = project(conftest, tests) else { return };
+    project.expect("holdfast test pytest -q", 0, &["\n20 passed in "]);
+
+    let json_of = |command: &str| -> serde_json::Value {
+        let output = project.expect(&format!("holdfast runs {command} --json"), 0, &[]);
+        serde_json::from_str(&output).unwrap()
+    };
+    let timeline = &json_of("show 1")["timeline"];
+    let seconds_of = |part: &str| timeline["parts"][part].as_f64().unwrap_or(0.0);
+    assert!(seconds_of("setup") >= 4.0 && seconds_of("collecting") > 0.0, "{timeline}");
+
+    // Each test has a twentieth of the module's set-up, and none has a fixture's whole time.
+    let slowest = json_of("slow 1");
+    for test in slowest["tests"].as_array().unwrap() {
+        assert!((0.05..1.0).contains(&test["seconds"].as_f64().unwrap()), "{slowest}");
+    }
+}
