@@ -30,6 +30,7 @@ pub mod projects;
 pub mod protection;
 pub mod report;
 pub mod run;
+pub mod run_time;
 pub mod runs;
 pub mod search;
 mod table;

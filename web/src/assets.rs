@@ -21,6 +21,7 @@ const STYLE: &str = concat!(
     include_str!("../static/css/incidents.css"),
     include_str!("../static/css/charts.css"),
     include_str!("../static/css/runs.css"),
+    include_str!("../static/css/waterfall.css"),
     include_str!("../static/css/workers.css"),
     include_str!("../static/css/help.css"),
 );

@@ -23,6 +23,7 @@ pub mod manual;
 pub mod pages;
 pub mod projects;
 pub mod protection;
+pub mod run_time;
 pub mod runs;
 pub mod timeline;
 pub mod topology;

@@ -217,6 +217,10 @@ pub struct RunPage {
     pub paused: String,
     /// The incidents of the last 24 hours that delayed the run.
     pub delayed_by: Vec<crate::incidents::IncidentRow>,
+    /// Where the run's time went.
+    pub time: Option<crate::run_time::RunTime>,
+    /// Whether the list comes before the run's time and details, because it has failures to show.
+    pub is_list_first: bool,
     /// How many tests ended in which way, and how long the run took.
     pub figures: Vec<KeyFigure>,
     /// Each place from which the runner could not collect tests, with the error.

@@ -50,6 +50,17 @@ test("pages of runs are whole in every look", async () => {
   }
 });
 
+test("a run of 500 workers says where its time went, also on a phone without scripts", async () => {
+  const page = await openPage(browser, `${stage.url}/runs/418`, { viewport: NARROW, scripts: false });
+  assert.match(await text(page, "#time"), /Waiting for a slot took 28 s.*Waiting for a slot ?28 s 55 %.*All 500 slots/);
+
+  const drawing = await page.$eval(".waterfall", (e) => e.getBoundingClientRect().toJSON());
+  assert.ok(drawing.height < NARROW.height, `the waterfall is ${drawing.height} px high`);
+  const waiting = await page.$eval(".is-path .part-waiting rect", (e) => e.getBoundingClientRect().width);
+  assert.ok(waiting > drawing.width / 3, `the wait is ${waiting} px wide`);
+  await page.close();
+});
+
 test("a project's flaky tests are on its first screen, and its branches are links", async () => {
   for (const viewport of [WIDE, NARROW]) {
     const page = await openPage(browser, `${stage.url}/projects`, { viewport, scripts: false });

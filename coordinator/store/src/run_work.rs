@@ -222,5 +222,7 @@ fn read_late_results(
              ON a.seq = r.seq AND a.log_index = r.log_index
          WHERE accepted - due >= {LATE_MS} ORDER BY accepted - due DESC LIMIT {MAX_LATE_RESULTS}"
     );
-    all(connection, &sql, |row| Ok(LateResult { worker_id: row.get(0)?, from_ms: row.get(1)?, to_ms: row.get(2)? }))
+    all(connection, &sql, |row| {
+        Ok(LateResult { worker_id: row.get(0)?, from_ms: row.get(1)?, to_ms: row.get(2)? })
+    })
 }

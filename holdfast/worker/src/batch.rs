@@ -494,7 +494,8 @@ impl<'a> Batch<'a> {
 
         let mut resources = resources.unwrap_or_default();
         let fixtures = &report.supplement.fixtures;
-        Phases { preparing: self.preparing, fixtures, returning: turn_ended.elapsed() }.add_to(&mut resources);
+        Phases { preparing: self.preparing, fixtures, returning: turn_ended.elapsed() }
+            .add_to(&mut resources);
 
         report.supplement.has_leftovers = run_remains.keep_leftovers(leftovers);
         if report.supplement.stays {

@@ -40,7 +40,8 @@ mod tests {
         let fixtures = BTreeMap::from([("quick".to_owned(), 0.5), (format!("a\n{}", "𠀀".repeat(300)), 2.0)]);
         let mut resources = BTreeMap::new();
 
-        Phases { preparing: Duration::ZERO, fixtures: &fixtures, returning: Duration::ZERO }.add_to(&mut resources);
+        Phases { preparing: Duration::ZERO, fixtures: &fixtures, returning: Duration::ZERO }
+            .add_to(&mut resources);
 
         let named = Vec::from_iter(resources.iter().filter(|(name, _)| name.starts_with(FIXTURE_PREFIX)));
         let [(name, 2_000)] = named[..] else { panic!("{resources:?}") };

@@ -235,7 +235,8 @@ pub fn path_of_former(run: &RunRecord) -> String {
 
 /// The page of `run`.
 ///
-/// `earlier` is a node's answer to [`path_of_former`], and `answer` is a node's answer to `wanted.question(..)`.
+/// `earlier` is a node's answer to [`path_of_former`], and `answer` is a node's answer to `wanted.question(..)`. The caller
+/// adds the section of [`super::run_time`].
 pub fn run_page(
     model: &PageModel,
     run: &RunRecord,
@@ -254,13 +255,15 @@ pub fn run_page(
     let delaying_incidents =
         model.records.iter().filter(|record| record.impact.runs_delayed.contains(&run.run));
     let not_collected = run.spec.not_collected.iter().take(SHOWN_NOT_COLLECTED);
-    web::runs::RunPage {
+    let mut page = web::runs::RunPage {
         frame: page_frame(model, run, &run_row),
         summary: summary(run, &run_row),
         uncommitted: run.spec.labels.get(UNCOMMITTED_LABEL).map(|files| shorten(files, 160)),
         preparing: preparing(run),
         paused: pause_notice(&model.view, &[run]),
         delayed_by: delaying_incidents.map(|record| super::incidents::row(record, model.view.at)).collect(),
+        time: None,
+        is_list_first: run.has_failures(),
         figures: figures(run, &run_row),
         not_collected: not_collected
             .map(|error| (shorten(&error.place, 300), shorten(&error.message, 600)))
@@ -280,7 +283,16 @@ pub fn run_page(
         commands: commands(run, &model.view),
         before: previous_run(run, earlier_runs).map(|previous| row(model, previous, &[])),
         run: run_row,
+    };
+
+    // A link to another list leads down to it.
+    if !page.is_list_first {
+        let tabs = page.tabs.iter_mut().map(|tab| &mut tab.href);
+        for href in tabs.chain(&mut page.first).chain(&mut page.next) {
+            href.push_str("#tests-title");
+        }
     }
+    page
 }
 
 /// The page's title, and how the page keeps itself up to date.

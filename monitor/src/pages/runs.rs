@@ -185,8 +185,8 @@ pub(super) fn row(model: &PageModel, run: &RunRecord, others: &[RunRecord]) -> R
         by: shorten(spec.started_by.as_deref().unwrap_or_default(), 60),
         started: moment(run.started_at, model.view.at),
         took: match run.finished_at {
-            Some(at) => Span(seconds_between(run.started_at, at)).to_string(),
-            None => Span(seconds_between(run.started_at, model.view.at).round()).to_string(),
+            Some(at) => Span(seconds_between(run.began_at(), at)).to_string(),
+            None => Span(seconds_between(run.began_at(), model.view.at).round()).to_string(),
         },
         is_running: run.finished_at.is_none(),
         left: remaining_seconds.map(|seconds| format!("{} left", about(seconds))).unwrap_or_default(),

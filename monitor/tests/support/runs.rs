@@ -34,6 +34,28 @@ pub(super) fn run(number: u64, name: &str, tests: u32, began: Timestamp, more: V
     run
 }
 
+/// The timeline of a run that waited for this many workers, each of which then ran two batches.
+fn timeline(began: Timestamp, workers: usize) -> Value {
+    let stretch =
+        |part: &str, from: f64, seconds: f64| json!({"part": part, "from": from, "seconds": seconds});
+    let lane = |number: usize| {
+        let bar = |from: f64| {
+            json!({"task_id": HOSTILE, "attempts": 1, "tests": 60, "is_critical": number == 0,
+                "stretches": [stretch("setup", from, 1.0), stretch("tests", from + 1.0, 9.0 - number as f64 / 10.0)]})
+        };
+        json!({"worker_id": format!("runner-pool-eu-west-1-{number:03}"), "bars": [bar(31.0), bar(41.0)]})
+    };
+
+    json!({
+        "began_at": began, "seconds": 51.0, "workers": workers, "slots": workers,
+        "summary": "Waiting for a slot took 28 s of the run's 51 s: more workers that suit this run would help.",
+        "parts": {"collecting": 3.0, "waiting": 28.0, "setup": 2.0, "tests": 18.0},
+        "path": [stretch("collecting", 0.0, 3.0), stretch("waiting", 3.0, 28.0), stretch("setup", 31.0, 2.0), stretch("tests", 33.0, 18.0)],
+        "lanes": (0..workers.min(20)).map(lane).collect::<Vec<_>>(),
+        "running": (0..60).map(|period| if period < 37 { 0 } else { workers }).collect::<Vec<_>>(),
+    })
+}
+
 /// What a coordinator answers `seconds` after `began`: 20 tests end each second.
 pub fn staged(began: Timestamp, seconds: f64) -> Vec<Kept> {
     let before = |seconds: i64| began - SignedDuration::from_secs(seconds);
@@ -75,6 +97,8 @@ pub fn staged(began: Timestamp, seconds: f64) -> Vec<Kept> {
         kept("/api/runs", "", json!({"runs": [running.clone(), ended.clone()]})),
         kept("/api/runs/418", "", running),
         kept("/api/runs/417", "", ended),
+        kept("/api/runs/417/timeline", "", timeline(before(771), 2)),
+        kept("/api/runs/418/timeline", "", timeline(before(60), 500)),
         kept("/api/runs/418/running", "", json!({"batches": (1..9).map(batch).collect::<Vec<_>>()})),
         kept("/api/runs/418/tests", "outcome=bad", page(failed.clone(), 20)),
         kept("/api/runs/418/tests", "outcome=flaky", page(vec![flaky], 3)),

@@ -43,7 +43,8 @@ pub(crate) async fn show(
 
 /// Adds the attempts that were running, except those that have reached the store since.
 fn add_running(attempts: &mut Vec<RunAttempt>, running: &[RunningTask], now_ms: i64) {
-    let ended: HashSet<(u64, i64)> = attempts.iter().map(|attempt| (attempt.seq, attempt.assigned_ms)).collect();
+    let ended: HashSet<(u64, i64)> =
+        attempts.iter().map(|attempt| (attempt.seq, attempt.assigned_ms)).collect();
     for task in running.iter().filter(|task| !ended.contains(&(task.spec.seq, task.since_wall_ms))) {
         attempts.push(RunAttempt {
             seq: task.spec.seq,

@@ -273,7 +273,8 @@ async fn a_flaky_test_counts_against_the_worker_on_which_it_failed() {
     let mut rerun = batch("b2", 1, &["a"]);
     rerun["config"]["again"] = "failed".into();
 
-    for (task, worker, outcome) in [(batch("b1", 1, &["a"]), "first", "failed"), (rerun, "second", "passed")] {
+    for (task, worker, outcome) in [(batch("b1", 1, &["a"]), "first", "failed"), (rerun, "second", "passed")]
+    {
         let labels = json!({"name": worker});
         let registration = json!({"worker_id": worker, "slots": 1, "types": ["tests"], "labels": labels});
         assert_eq!(live.post("/api/workers/register", registration).await.status, 200);

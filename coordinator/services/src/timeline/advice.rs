@@ -110,7 +110,8 @@ impl Evidence<'_> {
         for work in &self.critical {
             for (resource, millis) in &work.attempt.used {
                 if let Some(name) = resource.strip_prefix(FIXTURE_PREFIX) {
-                    *fixtures.entry(name).or_default() += work.millis_of(Part::Setup).unsigned_abs().min(*millis);
+                    *fixtures.entry(name).or_default() +=
+                        work.millis_of(Part::Setup).unsigned_abs().min(*millis);
                 }
             }
         }
@@ -120,7 +121,8 @@ impl Evidence<'_> {
         match fixtures.into_iter().max_by_key(|(_, millis)| *millis) {
             Some((name, millis)) if 2 * fixtures_ms as i64 >= setup_ms => {
                 let name = one_line(name, NAME_CHARS);
-                let extent = if 2 * millis as i64 >= setup_ms { "mostly the fixture" } else { "in fixtures such as" };
+                let extent =
+                    if 2 * millis as i64 >= setup_ms { "mostly the fixture" } else { "in fixtures such as" };
                 let help = (Speedup::QuickerFixture, "a quicker fixture would help");
                 self.say(&format!("Set-up, {extent} {name},"), setup_ms, Some(help))
             }
@@ -133,7 +135,8 @@ impl Evidence<'_> {
 
     fn about_tests(&self) -> Advice {
         let tests_ms = self.millis(Part::Tests);
-        let longest = self.critical.iter().filter_map(|work| longest_unit(work)).max_by_key(|(_, millis)| *millis);
+        let longest =
+            self.critical.iter().filter_map(|work| longest_unit(work)).max_by_key(|(_, millis)| *millis);
         let (one, all) = if self.has_tests { ("The test", "The tests") } else { ("The task", "The tasks") };
 
         if let Some((name, millis)) = longest
@@ -161,7 +164,10 @@ impl Evidence<'_> {
         let longest = self.critical.iter().max_by_key(|work| work.millis_of(Part::Reruns));
         let (what, words) = match longest.map(|work| work.attempt) {
             Some(attempt) if attempt.verdicts.is_rerun => (
-                format!("Reruns after failures such as {}", one_line(&attempt.verdicts.longest_test, NAME_CHARS)),
+                format!(
+                    "Reruns after failures such as {}",
+                    one_line(&attempt.verdicts.longest_test, NAME_CHARS)
+                ),
                 "a rerun repeats the failed test's whole batch, so fixing that test would help",
             ),
             _ => ("Retries of failed tasks".to_owned(), "fixing their failures would help"),

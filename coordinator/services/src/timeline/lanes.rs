@@ -49,7 +49,12 @@ pub(super) fn count_workers(works: &[Work]) -> usize {
 }
 
 /// Draws the slots that have most of the critical path, and then those that finished last. `critical` is sorted.
-pub(super) fn draw(mut slots: Vec<Slot>, works: &[Work], critical: &[usize], run: &Range<i64>) -> Vec<SlotLane> {
+pub(super) fn draw(
+    mut slots: Vec<Slot>,
+    works: &[Work],
+    critical: &[usize],
+    run: &Range<i64>,
+) -> Vec<SlotLane> {
     let is_critical = |position: &usize| critical.binary_search(position).is_ok();
     let worker_of = |slot: &Slot| &works[slot[0]].attempt.worker_id;
 
@@ -72,7 +77,9 @@ pub(super) fn draw(mut slots: Vec<Slot>, works: &[Work], critical: &[usize], run
         let first = &works[positions[0]];
         let steps = match positions {
             [_] => first.steps.clone(),
-            _ => in_a_row(first.from_ms, totals(positions.iter().flat_map(|position| &works[*position].steps))),
+            _ => {
+                in_a_row(first.from_ms, totals(positions.iter().flat_map(|position| &works[*position].steps)))
+            }
         };
         LaneBar {
             task_id: first.attempt.task_id.clone(),

@@ -39,7 +39,11 @@ impl Step {
     }
 
     fn stretch(&self, began_ms: i64) -> PathStretch {
-        PathStretch { part: self.part, from: seconds(self.from_ms - began_ms), seconds: seconds(self.millis()) }
+        PathStretch {
+            part: self.part,
+            from: seconds(self.from_ms - began_ms),
+            seconds: seconds(self.millis()),
+        }
     }
 }
 
@@ -110,7 +114,8 @@ fn why_unaccountable(run: &RunRecord, stored: &RunWork) -> Option<String> {
     // The store may be a moment behind the record of a run that is still going on.
     let ended_tasks = [run.tasks.completed, run.tasks.failed, run.tasks.cancelled].map(u64::from);
     let has_lost_tasks = run.state != RunState::Running && stored.tasks < ended_tasks.iter().sum();
-    has_lost_tasks.then(|| "The history no longer has all tasks of this run, so it has no timeline.".to_owned())
+    has_lost_tasks
+        .then(|| "The history no longer has all tasks of this run, so it has no timeline.".to_owned())
 }
 
 /// Joins neighbours of one part. If too many steps remain, those within each window of time are summed by part.

@@ -56,7 +56,8 @@ pub(super) fn critical(works: &[Work], stored: &RunWork, run: Range<i64>) -> Cri
         walk.idle_back_to(waited_since_ms, waiting_part, Some(worker));
 
         walk.path.has_own_queue |= slot_holder.is_some();
-        let last_result = || works[..position].partition_point(|work| work.to_ms <= waited_since_ms).checked_sub(1);
+        let last_result =
+            || works[..position].partition_point(|work| work.to_ms <= waited_since_ms).checked_sub(1);
         next = slot_holder.copied().or_else(last_result);
     }
 

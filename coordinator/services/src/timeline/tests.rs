@@ -140,15 +140,19 @@ fn a_slot_that_an_outage_blocks_is_no_reason_for_more_workers() {
     let attempts = vec![batch(1, "a", 20_000..22_000)];
 
     for (worker, remedy) in [("a", Speedup::FixOutage), ("elsewhere", Speedup::MoreWorkers)] {
-        let stored = RunWork { attempts: attempts.clone(), late_results: vec![late(worker)], ..RunWork::default() };
+        let stored =
+            RunWork { attempts: attempts.clone(), late_results: vec![late(worker)], ..RunWork::default() };
         assert_eq!(timeline(&run(22_000), &stored, 0).remedy, Some(remedy));
     }
 }
 
 #[test]
 fn the_work_of_a_lost_worker_is_an_outage() {
-    let lost =
-        RunAttempt { started_ms: None, outcome: Some(AttemptOutcome::LeaseExpired), ..batch(1, "a", 0..15_000) };
+    let lost = RunAttempt {
+        started_ms: None,
+        outcome: Some(AttemptOutcome::LeaseExpired),
+        ..batch(1, "a", 0..15_000)
+    };
     let again = RunAttempt { created_ms: 15_000, ..batch(2, "b", 15_000..17_000) };
 
     assert_eq!(parts(&of(17_000, vec![lost, again])), [(Part::Tests, 2.0), (Part::Outages, 15.0)]);

@@ -65,7 +65,8 @@ fn end_ms(attempt: &RunAttempt) -> i64 {
 fn lengths(attempt: &RunAttempt, total_ms: i64, is_retry: bool) -> Vec<(Part, i64)> {
     let main_part = if is_retry || attempt.verdicts.is_rerun { Part::Reruns } else { Part::Tests };
     let Some(started_ms) = attempt.started_ms else {
-        let is_lost = matches!(attempt.outcome, Some(AttemptOutcome::LeaseExpired | AttemptOutcome::HandedBack));
+        let is_lost =
+            matches!(attempt.outcome, Some(AttemptOutcome::LeaseExpired | AttemptOutcome::HandedBack));
         return vec![(if is_lost { Part::Outages } else { main_part }, total_ms)];
     };
 
@@ -106,8 +107,11 @@ fn batch_lengths(attempt: &RunAttempt, worked_ms: i64) -> [(Part, i64); 4] {
     let verdicts = &attempt.verdicts;
     let has_untimed_tests = verdicts.has_untimed_error || (verdicts.count > 0 && verdicts.seconds == 0.0);
     let broke_off = verdicts.count == 0 && has_failed(attempt);
-    let tests_ms =
-        if has_untimed_tests || broke_off { left_ms } else { ((verdicts.seconds * 1e3) as i64).clamp(0, left_ms) };
+    let tests_ms = if has_untimed_tests || broke_off {
+        left_ms
+    } else {
+        ((verdicts.seconds * 1e3) as i64).clamp(0, left_ms)
+    };
 
     [
         (Part::Preparing, preparing_ms),

@@ -31,7 +31,8 @@ pub async fn fetch(client: &Client, run: u64) -> Option<RunTimeline> {
 
 /// Prints the parts on one line, and the sentence about them on the next.
 pub fn show(timeline: &RunTimeline) {
-    let listed = timeline.parts.iter().filter(|(_, seconds)| **seconds >= timeline.seconds * MIN_LISTED_SHARE);
+    let listed =
+        timeline.parts.iter().filter(|(_, seconds)| **seconds >= timeline.seconds * MIN_LISTED_SHARE);
     let parts = Vec::from_iter(listed.map(|(part, seconds)| format!("{} {}", part.title(), Span(*seconds))));
     if !parts.is_empty() {
         print::field("time", Tone::Plain, &parts.join(", "));

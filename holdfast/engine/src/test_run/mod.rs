@@ -44,7 +44,8 @@ use crate::submit::writing;
 use crate::variables::{EnvOption, Passed, stored};
 use api::name::one_line;
 use api::run::{
-    DEFAULT_GRACE_SECONDS, DEFAULT_STUCK_AFTER_SECONDS, NewRun, NotCollected, PREPARING_LABEL, RunPage, RunRecord,
+    DEFAULT_GRACE_SECONDS, DEFAULT_STUCK_AFTER_SECONDS, NewRun, NotCollected, PREPARING_LABEL, RunPage,
+    RunRecord,
 };
 use api::task::MAX_PRIORITY;
 use api::timeline::{LEAD_IN_LABEL, Part};
@@ -694,7 +695,17 @@ impl TestCommand {
         lead_in.lap_of_request();
 
         let labels = run_labels(files, &git, slowest_preparation);
-        Ok(RunSetup { listing, start_seconds, controller, history, project, page_prefix, gone, labels, patience })
+        Ok(RunSetup {
+            listing,
+            start_seconds,
+            controller,
+            history,
+            project,
+            page_prefix,
+            gone,
+            labels,
+            patience,
+        })
     }
 
     /// Narrows the listing to the chosen tests, and adapts it to this command's options. Fails if nothing is left.

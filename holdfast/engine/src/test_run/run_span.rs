@@ -31,7 +31,8 @@ impl RunSpan {
 
         let caller = std::env::var(TRACEPARENT_VARIABLE).ok();
         let parent = export.tracer().accept(caller.as_deref(), true);
-        let span = parent.and_then(|parent| export.tracer().span_since("run", SpanKind::Client, parent, began.elapsed()));
+        let span = parent
+            .and_then(|parent| export.tracer().span_since("run", SpanKind::Client, parent, began.elapsed()));
         let span = span.map(|span| span.with("cicd.pipeline.run.id", run_id.to_owned()));
         RunSpan { export, span, began }
     }

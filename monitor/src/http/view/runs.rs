@@ -11,6 +11,7 @@ use crate::pages::PageModel;
 use crate::pages::cluster_lookup::{ClusterLookup, LookupFailure};
 use crate::pages::projects;
 use crate::pages::run::{self, Answer, ListQuery, Question, Tab};
+use crate::pages::run_time;
 use crate::pages::runs::{self, RunQuery};
 use crate::pages::search::{self, SearchResults};
 use crate::pages::test_results::{self, TestBackground, TestQuery};
@@ -159,8 +160,32 @@ async fn run_page(
     let earlier_path = run::path_of_former(&run);
     let earlier_lookup = shared.reader.ask_any::<RunPage>(&model, &earlier_path, LIST_BYTES);
     let question = wanted.question(&run, model.view.leader.is_some());
-    let (earlier, answer) = tokio::join!(earlier_lookup, fetch_tab(&shared, &model, question));
-    page(StatusCode::OK, &run::run_page(&model, &run, earlier.value(), &wanted, &answer))
+    let (earlier, answer, time) =
+        tokio::join!(earlier_lookup, fetch_tab(&shared, &model, question), fetch_time(&shared, &model, &run));
+
+    let mut shown = run::run_page(&model, &run, earlier.value(), &wanted, &answer);
+    // The timeline has the time of the files too, and counts only what delayed the run.
+    if !time.parts.is_empty() {
+        shown.preparing = None;
+    }
+    shown.time = Some(time);
+    page(StatusCode::OK, &shown)
+}
+
+/// Fetches the run's timeline, and the incidents that were open meanwhile.
+async fn fetch_time(shared: &Shared, model: &PageModel, run: &RunRecord) -> web::run_time::RunTime {
+    let path = run_time::path_of_timeline(run.run);
+    let until = run.finished_at.unwrap_or(jiff::Timestamp::MAX);
+    let (timeline, incidents) = tokio::join!(
+        shared.reader.ask_any(model, &path, LIST_BYTES),
+        shared.incidents(run.began_at(), until, run_time::MAX_INCIDENTS),
+    );
+
+    let mut time = run_time::section(model, &timeline, incidents.as_deref().unwrap_or_default());
+    if let Err(error) = incidents {
+        time.note += &format!(" Incidents can't be marked: {error}.");
+    }
+    time
 }
 
 /// Fetches the list that the selected tab of a run's page shows.
