@@ -3,6 +3,7 @@
 pub(crate) mod examples;
 
 use clap::builder::StyledStr;
+use cli_base::wrap;
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
@@ -50,14 +51,17 @@ fn grouped(command: clap::Command) -> clap::Command {
     let heading = *command.get_styles().get_header();
     let name_style = *command.get_styles().get_literal();
 
-    // The list is part of the template, which is not wrapped: scripts would take a continued line for a command.
+    // The list is part of the template, which clap does not wrap. It is wrapped here for a terminal only, because scripts
+    // would take a continued line for a command.
+    let columns = wrap::columns_of(std::io::stdout());
     let mut template = StyledStr::new();
     let _ = write!(template, "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{heading}Commands:{heading:#}");
     for (title, names) in GROUPS {
         let _ = write!(template, "\n  [{title}]");
         for subcommand in names.iter().filter_map(|name| command.find_subcommand(name)) {
             let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
-            let _ = write!(template, "\n  {name_style}{:<16}{name_style:#} {about}", subcommand.get_name());
+            let line = format!("  {name_style}{:<16}{name_style:#} {about}", subcommand.get_name());
+            let _ = write!(template, "\n{}", wrap::fitted(&line, columns));
         }
     }
     let _ = write!(template, "\n\n{heading}Options:{heading:#}\n{{options}}{{after-help}}");

@@ -188,7 +188,7 @@ async fn show(monitor: &MonitorArgs, id: &str) -> Result<(), CliError> {
     } else {
         let text = monitor.get(&["incidents", id, "postmortem.md"], &[]).await?;
         for line in text.lines() {
-            print::out(&print::visible(line));
+            print::verbatim(&print::visible(line));
         }
     }
     Ok(())

@@ -55,7 +55,7 @@ pub fn main() -> ExitCode {
 pub(crate) fn print_completions(shell: clap_complete::Shell) -> u8 {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut HoldfastArguments::command(), "holdfast", &mut script);
-    cli_base::print::out(String::from_utf8_lossy(&script).trim_end());
+    cli_base::print::verbatim(String::from_utf8_lossy(&script).trim_end());
     0
 }
 

@@ -36,7 +36,7 @@ impl ReportCommand {
 
         let path = self.output.unwrap_or_else(default_path);
         if path == Path::new("-") {
-            print::out(html.trim_end());
+            print::verbatim(html.trim_end());
             return Ok(0);
         }
         write_report(&path, &html)?;

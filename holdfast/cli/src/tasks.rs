@@ -284,11 +284,11 @@ fn show_result(task: &TaskRecord) {
         Ok(output) => {
             for (name, text) in [("standard output", output.stdout), ("standard error", output.stderr)] {
                 if !text.is_empty() {
-                    print::out(&format!("\n{name}:\n{}", print::visible(text.trim_end())));
+                    print::verbatim(&format!("\n{name}:\n{}", print::visible(text.trim_end())));
                 }
             }
         }
-        Err(_) => print::out(&format!("\nresult: {}", print::visible(result.get()))),
+        Err(_) => print::verbatim(&format!("\nresult: {}", print::visible(result.get()))),
     }
 }
 

@@ -18,8 +18,10 @@ pub mod roll_call;
 pub mod running_stack;
 pub mod style;
 pub mod symptoms;
+pub mod table;
 pub mod upgrade_notice;
 pub mod verdict;
+pub mod wrap;
 
 pub use arguments::{ClusterArgs, amount, pair};
 pub use error::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN};

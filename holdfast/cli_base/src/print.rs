@@ -3,6 +3,8 @@
 //! The module also formats durations and counts, and makes text from servers and tasks safe to show on a terminal.
 
 use crate::style::{Palette, Tone};
+use crate::table::Table;
+use crate::wrap;
 use api::name::without_escapes;
 use serde::Serialize;
 use std::io::Write;
@@ -27,8 +29,14 @@ pub fn program() -> String {
 /// The first error that kept something from being written to standard output.
 static LOST_OUTPUT: OnceLock<std::io::Error> = OnceLock::new();
 
-/// Prints a line on standard output. A failed write is kept for [`lost_output`], unless the reader has closed the pipe.
+/// Prints text for people on standard output. On a terminal, long lines are broken to fit.
 pub fn out(text: &str) {
+    verbatim(&wrap::fitted(text, wrap::columns_of(std::io::stdout())));
+}
+
+/// Prints a document, or a program's output, on standard output without breaking its lines. A failed write is kept for
+/// [`lost_output`], unless the reader has closed the pipe.
+pub fn verbatim(text: &str) {
     let text = Palette::of_stdout().labelled(text);
     if let Err(error) = writeln!(std::io::stdout().lock(), "{text}")
         && error.kind() != std::io::ErrorKind::BrokenPipe
@@ -54,7 +62,10 @@ pub fn error(text: &str) {
     // ssh ends its lines with a carriage return.
     let text = visible(&text.replace("\r\n", "\n"));
     let label = Palette::of_stderr().paint(Tone::Bad, &format!("{}:", program()));
-    say(&format!("{label} {text}"));
+
+    // A message of several lines is laid out already, or quotes another program.
+    let columns = wrap::columns_of(std::io::stderr()).filter(|_| !text.contains('\n'));
+    say(&wrap::fitted(&format!("{label} {text}"), columns));
 }
 
 /// The stream on which a command reports to people. That is standard error if standard output carries a file or JSON.
@@ -65,10 +76,10 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Returns the function that prints a line on this stream.
+    /// Returns the function that prints a line on this stream as it is.
     pub fn writer(self) -> fn(&str) {
         match self {
-            Stream::Out => out,
+            Stream::Out => verbatim,
             Stream::Err => say,
         }
     }
@@ -120,7 +131,7 @@ impl WaitNotice {
 /// Prints one JSON document on standard output.
 pub fn json<T: Serialize + ?Sized>(document: &T) {
     match serde_json::to_string_pretty(document) {
-        Ok(text) => out(&text),
+        Ok(text) => verbatim(&text),
         Err(error) => {
             let _ = LOST_OUTPUT.set(error.into());
         }
@@ -138,32 +149,7 @@ pub fn table_of_states<const N: usize>(
     state_column: usize,
     rows: impl IntoIterator<Item = (Tone, [String; N])>,
 ) {
-    out(&layout(Palette::of_stdout(), header, state_column, rows));
-}
-
-/// Renders a table as aligned columns without borders.
-fn layout<const N: usize>(
-    palette: Palette,
-    header: [&str; N],
-    state_column: usize,
-    rows: impl IntoIterator<Item = (Tone, [String; N])>,
-) -> String {
-    let mut table = comfy_table::Table::new();
-    table.load_style(comfy_table::presets::NOTHING);
-    // The palette has decided on colour already, so the library must not look at the terminal again.
-    table.enforce_styling();
-    table.style_text_only();
-
-    table.set_header(header.map(|title| palette.cell(Tone::Strong, title)));
-    for (state_tone, row) in rows {
-        let mut cells = Vec::new();
-        for (column, text) in row.iter().enumerate() {
-            let tone = if column == state_column { state_tone } else { Tone::Plain };
-            cells.push(palette.cell(tone, text));
-        }
-        table.add_row(cells);
-    }
-    table.trim_fmt()
+    Table::new(header, state_column, rows).print();
 }
 
 /// Prints one field of a record on standard output, such as `state      running`.
@@ -272,25 +258,6 @@ mod tests {
     #[test]
     fn large_numbers_are_grouped() {
         assert_eq!([0, 999, 1_000, 1_204_331].map(grouped), ["0", "999", "1,000", "1,204,331"]);
-    }
-
-    #[test]
-    fn colour_moves_no_column() {
-        let table = |palette| {
-            let rows = [(Tone::Bad, ["größe", "failed", "a"]), (Tone::Good, ["\x1b[31mb", "ok", "b"])];
-            layout(
-                palette,
-                ["NAME", "STATE", "BY"],
-                1,
-                rows.map(|(tone, row)| (tone, row.map(str::to_owned))),
-            )
-        };
-        let plain = table(Palette::Plain);
-        let coloured = table(Palette::Colour);
-
-        assert_eq!(plain, " NAME   STATE   BY\n größe  failed  a\n b      ok      b");
-        assert_ne!(coloured, plain);
-        assert_eq!(visible(&coloured), plain);
     }
 
     #[test]

@@ -106,6 +106,7 @@ impl DoctorCommand {
             matches!(output, Some(Output { target: Ok(Target::StandardOutput(_)), .. }));
         let stream = if is_archive_on_stdout { Stream::Err } else { Stream::Out };
         let show = stream.writer();
+        let show_fitted = if is_archive_on_stdout { print::say } else { print::out };
 
         // The diagnosis comes first, whatever becomes of the archive.
         if !self.cluster.json {
@@ -115,7 +116,7 @@ impl DoctorCommand {
             } else {
                 ProtectionDetail::Full
             };
-            show(examination.text(detail, stream.palette()).trim_end());
+            show_fitted(examination.text(detail, stream.palette()).trim_end());
         }
 
         let written = if self.no_archive {
@@ -135,7 +136,7 @@ impl DoctorCommand {
         } else if let Some(file) = archive_path
             && file != "-"
         {
-            show(&format!("\nthe collected data is in {file}"));
+            show_fitted(&format!("\nthe collected data is in {file}"));
         }
         written?;
 

@@ -196,7 +196,7 @@ pub fn list(sources: &Sources, snapshot: &Snapshot, limits: Limits, as_json: boo
         print::json(&serde_json::json!({ "files": paths.collect::<Vec<_>>() }));
     } else {
         for path in paths {
-            print::out(&print::name(&path));
+            print::verbatim(&print::name(&path));
         }
     }
 

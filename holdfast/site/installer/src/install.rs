@@ -107,7 +107,7 @@ impl InstallCommand {
         }
 
         if self.json {
-            print::out(&json!(findings).to_string());
+            print::verbatim(&json!(findings).to_string());
         } else if findings.changes.is_empty() {
             print::out("Nothing to change.");
         }
