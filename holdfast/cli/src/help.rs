@@ -41,9 +41,39 @@ const DEFAULTS: [(&str, &str); 8] = [
     ("workers", "list"),
 ];
 
-/// Completes the help of `holdfast` or `coordinator` with the groups and the examples.
+/// The options with the addresses of a cluster's programs, and the credentials for them.
+const CONNECTION_OPTIONS: [&str; 7] =
+    ["coordinators", "token-file", "ca", "monitor", "monitor-token-file", "monitor-ca", "recovery"];
+/// The place of `--json` among a command's options: just before `--help`, which clap gives 999.
+const JSON_POSITION: usize = 998;
+
+/// Completes the help of `holdfast` or `coordinator` with the groups, the order of the options and the examples.
 pub fn completed(program: clap::Command) -> clap::Command {
-    program::help::with_examples(grouped(program), examples::OF_COMMANDS)
+    let program = grouped(program).mut_subcommands(with_own_options_first);
+    program::help::with_examples(program, examples::OF_COMMANDS)
+}
+
+/// Moves the options that most commands share behind the own options of a command, and of each of its subcommands.
+fn with_own_options_first(command: clap::Command) -> clap::Command {
+    // How to connect is what `login` is about.
+    if command.get_name() == "login" {
+        return command;
+    }
+
+    let mut command = command.mut_subcommands(with_own_options_first).mut_args(|option| {
+        if option.get_long() == Some("json") { option.display_order(JSON_POSITION) } else { option }
+    });
+    let shared = command.get_arguments().filter(|option| is_about_connection(option));
+    for id in Vec::from_iter(shared.map(|option| option.get_id().clone())) {
+        // This also makes the option the last one, which puts its heading after those of the command.
+        command = command.mut_arg(id, |option| option.help_heading("Connection options"));
+    }
+    command
+}
+
+/// Whether the option says how to reach a cluster. Each of these has a variable, unlike `site init --monitor`.
+fn is_about_connection(option: &clap::Arg) -> bool {
+    option.get_env().is_some() && option.get_long().is_some_and(|name| CONNECTION_OPTIONS.contains(&name))
 }
 
 /// Makes the help list the commands in groups. They stay in one indented block, which is how scripts find them.
@@ -107,6 +137,23 @@ mod tests {
     fn every_command_has_an_example_that_parses_and_help_that_fits() {
         let mistakes = program::help::mistakes(completed(HoldfastArguments::command()));
         assert!(mistakes.is_empty(), "{}", mistakes.join("\n"));
+    }
+
+    #[test]
+    fn a_commands_own_options_come_before_those_for_the_connection() {
+        let help_of = |line: &str| {
+            let program = completed(HoldfastArguments::command());
+            program.try_get_matches_from(line.split(' ')).unwrap_err().to_string()
+        };
+
+        for (command, own_option) in [("runs list", "--limit"), ("status", "--watch"), ("report", "--since")]
+        {
+            let help = help_of(&format!("holdfast {command} -h"));
+            let (own, connection) = help.split_once("Connection options:").expect(&help);
+            assert!(own.find(own_option).unwrap() < own.find("    --json").unwrap(), "{help}");
+            assert!(!own.contains("--token-file") && connection.contains("--token-file"), "{help}");
+        }
+        assert!(!help_of("holdfast site init -h").contains("Connection options:"));
     }
 
     #[test]
