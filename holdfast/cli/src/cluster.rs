@@ -8,9 +8,10 @@ use api::cluster::{PeerStatus, Role, Status};
 use api::upgrade::Upgrade;
 use api::worker::held_text;
 use cli_base::leader::{STATUS_LIMIT, leader_status, reason};
+use cli_base::no_cluster::{self, Absence};
 use cli_base::style::{Palette, Tone};
 use cli_base::verdict::{self, SourcedVerdict, VerdictArgs};
-use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, print};
+use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use client::{Client, ClientError, Repeat};
 use futures_util::future::join_all;
 use program::last_link;
@@ -147,7 +148,17 @@ fn statuses(nodes: &[NodeAnswer]) -> impl Iterator<Item = &Status> {
 
 impl StatusCommand {
     /// Returns the verdict on the cluster of these nodes, together with its source.
-    async fn judge(&self, nodes: &[NodeAnswer], routes: &Routes) -> Result<SourcedVerdict, CliError> {
+    async fn judge(
+        &self,
+        nodes: &[NodeAnswer],
+        routes: &Routes,
+        absence: Option<&Absence>,
+    ) -> Result<SourcedVerdict, CliError> {
+        let client = self.cluster.client_even_if_absent()?;
+        if let Some(absence) = absence {
+            return SourcedVerdict::of_absence(absence, &client).await;
+        }
+
         let cluster_ids: Vec<String> =
             statuses(nodes).filter_map(|status| status.cluster_id.clone()).collect();
         let addresses: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
@@ -159,7 +170,6 @@ impl StatusCommand {
             // The monitor gave no verdict, or it is blind: it gets no reports from the nodes. So this command examines
             // the nodes itself.
             failed_or_blind => {
-                let client = self.cluster.client()?;
                 let relays = routes.relays.clone();
                 let own_round = verdict::observe_through(
                     &client,
@@ -189,7 +199,8 @@ impl StatusCommand {
                 client = wider;
                 (nodes, routes) = ask_all_nodes(&client).await;
             }
-            let sourced = self.judge(&nodes, &routes).await?;
+            let absence = absence_of(&nodes);
+            let sourced = self.judge(&nodes, &routes, absence.as_ref()).await?;
 
             let at = jiff::Timestamp::now();
             let first_line = if self.cluster.json {
@@ -205,8 +216,10 @@ impl StatusCommand {
                     return Err(CliError::Io { what: "writing to standard output".into(), source });
                 }
             }
-            if !self.cluster.json {
-                show(&sourced, &nodes);
+            match &absence {
+                _ if self.cluster.json => {}
+                Some(absence) => show_absence(&sourced, absence),
+                None => show(&sourced, &nodes),
             }
 
             with_peers = with_answering_peers(&client, &nodes, &routes)?;
@@ -215,19 +228,27 @@ impl StatusCommand {
     }
 
     pub async fn run(self) -> Result<u8, CliError> {
-        let client = self.cluster.client()?;
+        let client = self.cluster.client_even_if_absent()?;
         if self.watch {
             return self.watch(client).await;
         }
 
         let (nodes, routes) = ask_all_nodes(&client).await;
-        let sourced = self.judge(&nodes, &routes).await?;
-        if self.cluster.json {
-            print::json(&json!({ "nodes": nodes, "verdict": sourced }));
-        } else {
-            show(&sourced, &nodes);
+        let absence = absence_of(&nodes);
+        let sourced = self.judge(&nodes, &routes, absence.as_ref()).await?;
+        match &absence {
+            _ if self.cluster.json => print::json(&json!({ "nodes": nodes, "verdict": sourced })),
+            Some(absence) => show_absence(&sourced, absence),
+            None => show(&sourced, &nodes),
         }
 
+        match absence {
+            Some(_) if self.check => return Ok(EXIT_NOT_SO),
+            // A script also gets the error as a document. A person has just read it.
+            Some(absence) if self.cluster.json => return Err(absence.into()),
+            Some(_) => return Ok(EXIT_UNKNOWN),
+            None => {}
+        }
         if self.check {
             return Ok(if sourced.verdict.needs_operator() { EXIT_NOT_SO } else { 0 });
         }
@@ -237,6 +258,17 @@ impl StatusCommand {
         let has_leader = statuses(&nodes).any(|status| status.current_leader.is_some());
         Ok(if has_leader { 0 } else { EXIT_NOT_SO })
     }
+}
+
+/// Says why none of the `nodes` has sent a status, if the reason is that there is no cluster.
+fn absence_of(nodes: &[NodeAnswer]) -> Option<Absence> {
+    if statuses(nodes).next().is_some() { None } else { no_cluster::now() }
+}
+
+/// Prints that there is no cluster, and how to get one.
+fn show_absence(sourced: &SourcedVerdict, absence: &Absence) {
+    print::out(&sourced.headline(Palette::of_stdout()));
+    print::out(&print::visible(&absence.advice()));
 }
 
 /// Returns a client that has the addresses of `client`, and also those of the peers that have sent a status at their own

@@ -1,11 +1,12 @@
 //! `holdfast health`: asks one program whether it is healthy. Containers use it as their health check.
 
 use cli_base::roll_call::{ANSWER_LIMIT, RollCall};
-use cli_base::{CliError, connection, node_name, print};
+use cli_base::{CliError, connection, no_cluster, node_name, print};
 use client::http::{Access, scheme};
 use std::path::PathBuf;
 use std::time::Duration;
 
+const DEFAULT_TARGET: &str = "127.0.0.1:8080/api/health/ready";
 /// How long the program may take to answer.
 const LIMIT: Duration = Duration::from_secs(3);
 
@@ -17,7 +18,7 @@ pub struct HealthCommand {
     /// Address of the program, with the path to ask: of a coordinator `/api/health/ready` (does it take
     /// requests?) or `/api/health/live` (would a restart help?), otherwise `/api/health`. A node's name asks
     /// whether that node takes requests.
-    #[arg(default_value = "127.0.0.1:8080/api/health/ready", value_name = "HOST:PORT/PATH")]
+    #[arg(default_value = DEFAULT_TARGET, value_name = "HOST:PORT/PATH")]
     pub target: String,
     /// Certificates (PEM) of the authorities to trust for https, instead of the system's.
     #[arg(long, env = "HOLDFAST_CA", value_name = "FILE")]
@@ -70,7 +71,10 @@ impl HealthCommand {
         let http = access.builder(is_secure).map_err(client::ClientError::from)?.timeout(LIMIT).build();
         let proxy = client::http::proxy_note(&url);
         let no_answer = |error: reqwest::Error| CliError::CouldNotTell(program::error_chain(&error) + &proxy);
-        let response = http.map_err(no_answer)?.get(&url).send().await.map_err(no_answer)?;
+        let response = match http.map_err(no_answer)?.get(&url).send().await.map_err(no_answer) {
+            Err(error) if self.target == DEFAULT_TARGET => return Err(no_cluster::explain(error)),
+            answer => answer?,
+        };
 
         let is_healthy = response.status().is_success();
         let body = client::body::text(response, client::body::MAX_BYTES)

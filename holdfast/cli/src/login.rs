@@ -50,6 +50,7 @@ impl LoginCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let path = replaceable_profile_path()?;
         let mut profile = self.draft_profile()?;
+        cli_base::no_cluster::require_cluster()?;
         self.authenticate(&mut profile).await?;
 
         // This request checks the token, and tells whose it is.

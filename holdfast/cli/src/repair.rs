@@ -618,7 +618,7 @@ impl DaemonArgs {
 
         let response = client::order::send(request, ANSWER_LIMIT).await.map_err(|error| {
             let why = program::error_chain(&error.without_url());
-            no_answer(why + &connection::other_daemons(&url))
+            cli_base::no_cluster::explain(no_answer(why + &connection::other_daemons(&url)))
         })?;
         let status = response.status();
         let text = client::body::text(response, client::body::MAX_BYTES)

@@ -117,7 +117,7 @@ impl WorkerCommand {
 
         // Keep checking whether the worker would start again after a reboot.
         program::checks::repeat(|| program::checks::reboot::publish("the worker"));
-        let client = self.cluster.client()?;
+        let client = self.cluster.client_even_if_absent()?;
         let shutdown = Shutdown::from_signals(self.drain_seconds.map(Duration::from_secs))
             .map_err(|source| CliError::Io { what: "listening for signals".into(), source })?;
 

@@ -1,6 +1,6 @@
 //! The arguments that most commands share.
 
-use crate::{CliError, connection, outage, print};
+use crate::{CliError, connection, no_cluster, outage, print};
 use client::{Client, ClientError, http::Access};
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ pub struct ClusterArgs {
     #[arg(
         long,
         env = "HOLDFAST_COORDINATORS",
-        default_value = "127.0.0.1:8080",
+        default_value = no_cluster::DEFAULT_NODE,
         value_delimiter = ',',
         value_parser = connection::address(),
         value_name = "HOST:PORT,…"
@@ -61,11 +61,20 @@ impl ClusterArgs {
         } else {
             connection::with_scheme(address)
         };
-        ClusterArgs { coordinators: vec![address], ..self.clone() }.client()
+        ClusterArgs { coordinators: vec![address], ..self.clone() }.client_even_if_absent()
     }
 
-    /// A client of this cluster.
+    /// A client of this cluster. Fails if no cluster is set up.
     pub fn client(&self) -> Result<Client, CliError> {
+        let client = self.client_even_if_absent()?;
+        if self.coordinators == [no_cluster::DEFAULT_NODE] {
+            no_cluster::require_cluster()?;
+        }
+        Ok(client)
+    }
+
+    /// A client of these addresses, for a command that waits for a cluster to appear, or reports its absence itself.
+    pub fn client_even_if_absent(&self) -> Result<Client, CliError> {
         self.check_addresses()?;
         let access = self.access()?;
 

@@ -33,7 +33,7 @@ pub struct Addresses {
 }
 
 /// The value of an environment variable, without quotes around it. An empty value counts as unset.
-fn variable(name: &str) -> Option<String> {
+pub(crate) fn variable(name: &str) -> Option<String> {
     let raw = std::env::var(name).ok()?;
     let value = unquoted(&raw);
     if value.is_empty() { None } else { Some(value.to_owned()) }

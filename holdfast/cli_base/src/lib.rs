@@ -7,6 +7,7 @@ pub mod error;
 pub mod leader;
 pub mod long_work;
 pub mod monitor;
+pub mod no_cluster;
 pub mod node_name;
 pub mod outage;
 pub mod password;

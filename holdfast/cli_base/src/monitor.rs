@@ -1,6 +1,6 @@
 //! Reads documents from the monitor, and explains why that fails.
 
-use crate::{CliError, connection, verdict};
+use crate::{CliError, connection, no_cluster, verdict};
 use api::Problem;
 use reqwest::{StatusCode, Url};
 use serde_json::Value;
@@ -14,7 +14,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 pub struct MonitorArgs {
     /// Address of the monitor.
-    #[arg(long, env = "HOLDFAST_MONITOR", default_value = "http://127.0.0.1:8090", value_name = "URL", value_parser = connection::address())]
+    #[arg(long, env = "HOLDFAST_MONITOR", default_value = verdict::DEFAULT_MONITOR, value_name = "URL", value_parser = connection::address())]
     pub monitor: String,
     /// File with the token of the monitor's `access_token_file`.
     #[arg(long, visible_alias = "monitor-token-file", env = verdict::TOKEN_FILE_VARIABLE, value_name = "FILE")]
@@ -89,7 +89,8 @@ impl MonitorArgs {
             .timeout(ANSWER_LIMIT)
             .build()
             .map_err(failed)?;
-        access.authorize(http.get(url)).send().await.map_err(failed)
+        let answer = access.authorize(http.get(url)).send().await.map_err(failed);
+        if self.monitor == verdict::DEFAULT_MONITOR { answer.map_err(no_cluster::explain) } else { answer }
     }
 
     /// The error for an answer with an error status.

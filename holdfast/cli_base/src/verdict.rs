@@ -4,6 +4,7 @@
 //! command observes the nodes itself for a few rounds, and adds what the recovery daemons have reported to the nodes.
 //! A monitor is *blind* if it gets no node's report although this command does.
 
+use crate::no_cluster::Absence;
 use crate::profile::file_variable;
 use crate::style::{Palette, Tone};
 use crate::{CliError, connection, print};
@@ -22,7 +23,7 @@ use triage::observer::{Input, Round};
 use triage::verdict::{IncidentSummary, MonitorAnswer, Verdict};
 use triage::{Cause, Observer, Scraper, Severity};
 
-const DEFAULT_MONITOR: &str = "http://127.0.0.1:8090";
+pub(crate) const DEFAULT_MONITOR: &str = "http://127.0.0.1:8090";
 /// The variable that stands for `--monitor-ca`.
 pub const CA_VARIABLE: &str = "HOLDFAST_MONITOR_CA";
 /// The variable that stands for `--monitor-token-file`.
@@ -258,6 +259,17 @@ impl SourcedVerdict {
             limits: None,
             is_blind: false,
         }
+    }
+
+    /// Makes the verdict for when there is no cluster. It has the fields of any other verdict, but names no incident.
+    pub async fn of_absence(absence: &Absence, client: &client::Client) -> Result<Self, CliError> {
+        let round = observe_with(client, client.addresses().to_vec(), None, Duration::ZERO).await?;
+        let mut sourced = SourcedVerdict::from_own_round(&round, "there is no monitor".into());
+
+        sourced.verdict.service.headline = program::capital(&absence.reason());
+        sourced.verdict.incidents.clear();
+        sourced.verdict.next_step = Some(absence.advice().replace('\n', " "));
+        Ok(sourced)
     }
 
     /// Whether the cluster is out of service, or its work has stalled.

@@ -44,13 +44,23 @@ pub fn running() -> Option<Record> {
 
 /// This user's running stacks, the newest first.
 pub fn all_running() -> impl Iterator<Item = Record> {
+    records().filter(|record| !record.running().is_empty())
+}
+
+/// The newest stack that `holdfast down` has not stopped, even if its processes have died.
+pub fn not_stopped() -> Option<Record> {
+    records().find(|record| !record.coordinators.is_empty())
+}
+
+/// The records of this user's stacks, the newest first.
+fn records() -> impl Iterator<Item = Record> {
     let links = links_dir().and_then(|folder| folder.read_dir().ok()).into_iter().flatten().flatten();
     let mut links: Vec<_> = links.collect();
     links.sort_by_cached_key(|link| link.metadata().and_then(|metadata| metadata.modified()).ok());
 
     // The default folder is tried last, in case its stack has no link.
     let folders = links.into_iter().rev().map(|link| link.path()).chain([default_data()]);
-    folders.filter_map(|data| Record::read(&data).ok()?).filter(|record| !record.running().is_empty())
+    folders.filter_map(|data| Record::read(&data).ok()?)
 }
 
 /// Registers a stack, and replaces any existing link for its base port. Such a link is stale, because the caller has

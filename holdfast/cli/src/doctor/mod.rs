@@ -15,6 +15,7 @@ mod records;
 
 use crate::repair::DaemonArgs;
 use cli_base::monitor::MonitorArgs;
+use cli_base::no_cluster::{self, Absence};
 use cli_base::print::Stream;
 use cli_base::protection;
 use cli_base::style::Palette;
@@ -98,6 +99,9 @@ enum ProtectionDetail {
 
 impl DoctorCommand {
     pub async fn run(self) -> Result<u8, CliError> {
+        if let Some(absence) = no_cluster::now() {
+            return self.report_absence(absence).await;
+        }
         let examination = self.examine().await?;
 
         // If the archive goes to standard output, everything else goes to standard error.
@@ -143,9 +147,26 @@ impl DoctorCommand {
         self.exit_code(&examination)
     }
 
+    /// Fails because there is no cluster to examine. `--json` still gets its document.
+    async fn report_absence(&self, absence: Absence) -> Result<u8, CliError> {
+        if self.cluster.json {
+            let client = self.cluster.client_even_if_absent()?;
+            let examination = Examination {
+                nodes: collect::collect(&client).await.0,
+                cluster_ids: Vec::new(),
+                sourced_verdict: SourcedVerdict::of_absence(&absence, &client).await?,
+                complaints: Vec::new(),
+                is_protected: false,
+                monitor: Err(absence.reason()),
+            };
+            print::json(&examination.json(None));
+        }
+        Err(absence.into())
+    }
+
     /// Asks the nodes and the monitor, and diagnoses their answers.
     async fn examine(&self) -> Result<Examination, CliError> {
-        let client = self.cluster.client()?;
+        let client = self.cluster.client_even_if_absent()?;
         let (nodes, routes) = collect::collect(&client).await;
         let addresses: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
         let cluster_id = nodes.iter().find_map(|node| node.report.as_ref()?.status.cluster_id.as_ref());
