@@ -2,7 +2,7 @@
 
 use crate::components::KeyFigure;
 use crate::fragments::{Command, Mark, Moment};
-use crate::listings::{Choice, Output, Source, TaskRow};
+use crate::listings::{Choice, Entry, Output, Source, TaskRow};
 use crate::pages::Frame;
 use askama::Template;
 
@@ -90,6 +90,7 @@ pub struct RunsPage {
     pub name: String,
     /// The current value of the filter by project.
     pub project: String,
+    pub search: RunSearchForm,
     pub source: Source,
     /// Why tests are paused; empty if they are running.
     pub paused: String,
@@ -103,6 +104,19 @@ pub struct RunsPage {
     pub first: Option<String>,
     /// The address of the next page, if there is one.
     pub next: Option<String>,
+}
+
+/// The current values of the filters by branch, user, result and time.
+#[derive(Debug, Clone)]
+pub struct RunSearchForm {
+    /// Whether any of them is set.
+    pub is_used: bool,
+    pub branch: String,
+    pub user: String,
+    pub results: Vec<Entry>,
+    /// The times in UTC, as a `datetime-local` field takes them.
+    pub since: String,
+    pub until: String,
 }
 
 /// A test in a list.

@@ -16,8 +16,8 @@ use super::select::{each_packed, number, one_of, unpacked_rows};
 use super::table::{RUNS, TESTS};
 use super::{Store, StoreError};
 use api::run::{
-    AFTER_BAD_WORKER, RunRecord, RunTest, RunTestPage, RunWorker, TestHistory, TestHistoryPage, TestOutcome,
-    TestResult, UNCOMMITTED_LABEL,
+    AFTER_BAD_WORKER, RunPage, RunRecord, RunTest, RunTestPage, RunWorker, TestHistory, TestHistoryPage,
+    TestOutcome, TestResult, UNCOMMITTED_LABEL,
 };
 use coordinator_core::machine::RunFilter;
 use duckdb::{Connection, ToSql};
@@ -26,6 +26,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How many of the newest verdicts a query over several runs reads, rounded up to whole runs. The limit keeps such
 /// queries fast however long the history is.
 pub(super) const RECENT_VERDICTS: u64 = 500_000;
+/// The most runs whose records one request examines for a search. This keeps a search that finds nothing fast.
+const SEARCHED_RUNS: usize = 10_000;
+/// How many records of runs are read at a time.
+const RUNS_PER_READ: usize = 500;
 /// Bytes of names in one page of the history of tests; a page that would be larger ends earlier.
 const HISTORY_PAGE_BYTES: usize = 32 << 20;
 
@@ -171,7 +175,9 @@ impl Store {
     }
 
     /// Runs as they were recorded last, the newest first, without their origins.
-    pub fn runs(&self, filter: &RunFilter) -> Result<Vec<RunRecord>, StoreError> {
+    ///
+    /// The page has a `next` only if a search has stopped at [`SEARCHED_RUNS`], before the page was full.
+    pub fn runs(&self, filter: &RunFilter) -> Result<RunPage, StoreError> {
         // The name is searched inside the run's JSON record, so it must be escaped as it is there.
         let json_escaped = |text: &String| {
             let quoted = serde_json::Value::from(text.as_str()).to_string();
@@ -190,24 +196,48 @@ impl Store {
         // only after grouping, so end the `WHERE` clause here, and append the condition on the state to `HAVING`.
         condition.sql.push_str(" GROUP BY run HAVING true");
         condition.and("arg_max(state, (log_index, place)) = ?", filter.state.map(|state| state.as_str()));
+
+        // Most records are packed, so the search is applied as they are read. SQL can only leave out the runs that had
+        // their last change before `since`.
+        let search = &filter.search;
+        condition.and("epoch_ms(max(changed_at)) >= ?", search.since.map(|since| since.as_millisecond()));
+        let most_runs = if search.is_empty() { filter.limit } else { SEARCHED_RUNS };
         let sql = format!(
-            "SELECT arg_max(rowid, (log_index, place)) FROM runs WHERE true{} ORDER BY run DESC LIMIT {}",
-            condition.sql, filter.limit
+            "SELECT run, arg_max(rowid, (log_index, place)) FROM runs WHERE true{} ORDER BY run DESC LIMIT {most_runs}",
+            condition.sql
         );
 
         self.on_own_connection(|connection| {
             let mut statement = connection.prepare(&sql).tried("prepare the search for runs")?;
-            let rows = statement.query_map(condition.values().as_slice(), |row| row.get(0));
-            let ids: Vec<u64> = rows.and_then(Iterator::collect).tried("search for runs")?;
+            let rows =
+                statement.query_map(condition.values().as_slice(), |row| Ok((row.get(0)?, row.get(1)?)));
+            let candidates: Vec<(u64, u64)> = rows.and_then(Iterator::collect).tried("search for runs")?;
+
             let mut runs = Vec::new();
-            each_packed(connection, RUNS, &format!("{} ORDER BY run DESC", one_of("rowid", &ids)), |row| {
-                if let Some(mut run) = run_record(&row.unpacked()?) {
-                    run.spec.origin = None;
-                    runs.push(run);
+            for part in candidates.chunks(RUNS_PER_READ) {
+                let row_ids = Vec::from_iter(part.iter().map(|(_, row_id)| *row_id));
+                each_packed(
+                    connection,
+                    RUNS,
+                    &format!("{} ORDER BY run DESC", one_of("rowid", &row_ids)),
+                    |row| {
+                        if let Some(mut run) = run_record(&row.unpacked()?).filter(|run| search.matches(run))
+                        {
+                            run.spec.origin = None;
+                            runs.push(run);
+                        }
+                        Ok(())
+                    },
+                )?;
+
+                if runs.len() >= filter.limit {
+                    runs.truncate(filter.limit);
+                    return Ok(RunPage { runs, next: None });
                 }
-                Ok(())
-            })?;
-            Ok(runs)
+            }
+
+            let next = candidates.get(SEARCHED_RUNS - 1).map(|(run, _)| *run);
+            Ok(RunPage { runs, next })
         })
     }
 

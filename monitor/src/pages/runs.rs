@@ -10,18 +10,20 @@ use super::projects::project_href;
 use super::time_left::{about, progress, seconds_left};
 use api::cluster::Slots;
 use api::run::{BRANCH_LABEL, RunPage, RunRecord, RunResult, RunState};
+use api::run_search::{RESULTS, RunSearch};
+use api::task::PAGE_MAX;
 use api::worker::WorkerState;
 use triage::ClusterView;
 use triage::evidence::report::{Span, seconds_between, shorten};
 use web::fragments::{Mark, Tone};
-use web::listings::Choice;
+use web::listings::{Choice, Entry};
 use web::pages::NavSection;
-use web::runs::{Figure, NewestRuns, Progress, RunRow, RunsPage, Stretch};
+use web::runs::{Figure, NewestRuns, Progress, RunRow, RunSearchForm, RunsPage, Stretch};
 
 /// Every state, in the order in which it is offered.
 const STATES: [RunState; 3] = [RunState::Running, RunState::Finished, RunState::Cancelled];
 /// Rows of a page.
-const PAGE_ROWS: usize = 50;
+pub const PAGE_ROWS: usize = 50;
 /// The API path for the overview's runs. It asks for more runs than are shown, to estimate durations from the older
 /// runs.
 pub const NEWEST_PATH: &str = "/api/runs?limit=30&consistency=local";
@@ -45,6 +47,8 @@ pub struct RunQuery {
     pub name: String,
     /// Only of this project.
     pub project: String,
+    /// Only those that meet these further conditions.
+    pub search: RunSearch,
     /// Only runs with a lower number than this.
     pub before: Option<u64>,
 }
@@ -56,28 +60,64 @@ impl RunQuery {
     }
 
     /// The query's parameters, which the page and the API name alike.
-    fn fields(&self) -> [(&'static str, String); 4] {
-        [
+    fn fields(&self) -> Vec<(&'static str, String)> {
+        let mut fields = vec![
             ("state", self.state.map_or("", RunState::as_str).to_owned()),
             ("name", self.name.clone()),
             ("project", self.project.clone()),
-            ("before", self.before.map(|run| run.to_string()).unwrap_or_default()),
-        ]
+        ];
+        fields.extend(self.search.parameters());
+        fields.push(("before", self.before.map(|run| run.to_string()).unwrap_or_default()));
+        fields
     }
 
     /// The address of the monitor's page that lists these runs.
     pub(super) fn href(&self) -> String {
-        format!("/runs{}", query(&self.fields().each_ref().map(|(name, value)| (*name, value.as_str()))))
+        let fields = self.fields();
+        format!("/runs{}", query(&Vec::from_iter(fields.iter().map(|(name, value)| (*name, value.as_str())))))
     }
 
     /// The coordinator's API path that lists these runs.
     pub fn path(&self) -> String {
+        self.path_with_limit(PAGE_ROWS)
+    }
+
+    /// The API path for a node that is too old to apply `search`. It lists the runs that the monitor has to search.
+    pub fn path_without_search(&self) -> String {
+        let path = RunQuery { search: RunSearch::default(), ..self.clone() }.path_with_limit(PAGE_MAX);
+        // A node that is asked for a name, even an empty one, also lists the runs in its history.
+        if self.name.is_empty() { path + "&name=" } else { path }
+    }
+
+    fn path_with_limit(&self, limit: usize) -> String {
         let fields = self.fields();
-        let limit = PAGE_ROWS.to_string();
+        let limit = limit.to_string();
         let mut fields: Vec<(&str, &str)> =
             fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
         fields.extend([("limit", limit.as_str()), LOCAL]);
         format!("/api/runs{}", query(&fields))
+    }
+}
+
+/// The values of the form's fields for a search.
+fn search_form(search: &RunSearch) -> RunSearchForm {
+    let time = |at: Option<jiff::Timestamp>| {
+        at.map(|at| at.strftime("%Y-%m-%dT%H:%M:%S").to_string()).unwrap_or_default()
+    };
+    let any = Entry { value: String::new(), name: "any".into(), chosen: search.result.is_none() };
+    let results = RESULTS.map(|(result, value)| Entry {
+        value: value.into(),
+        name: result.as_str().into(),
+        chosen: search.result == Some(result),
+    });
+
+    RunSearchForm {
+        is_used: !search.is_empty(),
+        branch: search.branch.clone().unwrap_or_default(),
+        user: search.user.clone().unwrap_or_default(),
+        results: std::iter::once(any).chain(results).collect(),
+        since: time(search.since),
+        until: time(search.until),
     }
 }
 
@@ -266,10 +306,12 @@ pub fn runs_page(model: &PageModel, wanted: &RunQuery, asked: &ClusterLookup<Run
 
     let (empty, empty_hint) = match asked.value() {
         None => (NO_LIST, ""),
+        Some(page) if page.next.is_some() => ("No match so far", "The next page searches older runs."),
         Some(_) if wanted.before.is_some() => ("There are no older runs", ""),
-        Some(_) if is_filtered => {
-            ("No run matches", "A run's name may be given in part, a project's only in full.")
-        }
+        Some(_) if is_filtered => (
+            "No run matches",
+            "A run's name may be given in part, but a project, a branch or a user only in full.",
+        ),
         Some(_) => (NO_RUNS, START_A_RUN),
     };
 
@@ -280,6 +322,7 @@ pub fn runs_page(model: &PageModel, wanted: &RunQuery, asked: &ClusterLookup<Run
         state: wanted.state.map_or("", RunState::as_str).to_owned(),
         name: wanted.name.clone(),
         project: wanted.project.clone(),
+        search: search_form(&wanted.search),
         source: asked.source_notice(model),
         paused: pause_notice(&model.view, &runs.iter().collect::<Vec<_>>()),
         rows: runs.iter().map(|run| row(model, run, runs)).collect(),

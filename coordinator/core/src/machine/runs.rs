@@ -35,6 +35,7 @@ use super::{Machine, at_limit, event, refused, unknown_run};
 use crate::command::{Command, Reply, RunSpec, Stamp, TaskSpec, TestTally};
 use api::ErrorCode;
 use api::run::{RunPage, RunRecord, RunState, TESTS};
+use api::run_search::RunSearch;
 use api::task::{PAGE_MAX, TaskState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -411,6 +412,8 @@ pub struct RunFilter {
     pub name: Option<String>,
     /// Only runs of this project.
     pub project: Option<String>,
+    /// Only runs that meet these further conditions.
+    pub search: RunSearch,
     /// The page size, between 1 and [`PAGE_MAX`].
     pub limit: usize,
 }
@@ -423,6 +426,7 @@ impl RunFilter {
                 .name
                 .as_ref()
                 .is_none_or(|name| run.spec.name.to_lowercase().contains(&name.to_lowercase()))
+            && (self.search.is_empty() || self.search.matches(&run.record(false)))
     }
 }
 

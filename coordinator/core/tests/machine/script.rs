@@ -217,6 +217,7 @@ impl Session {
             name: options.get("name").cloned(),
             project: options.get("project").cloned(),
             limit: options.get("limit").map_or(100, |s| number(s) as usize),
+            ..RunFilter::default()
         };
         let page = self.machine.runs(&filter);
         for run in page.runs {

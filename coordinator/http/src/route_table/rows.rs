@@ -187,7 +187,7 @@ fn run_rows() -> Vec<Endpoint> {
             .gives::<run::RunStarted>(200, "The run with this `run_id` had been started before.")
             .leader_only()
             .refuses(&[InMaintenance, DiskFull, InvalidState]),
-        get("/api/runs", VIEW, "Runs in memory, the newest first.", runs::list)
+        get("/api/runs", VIEW, "Runs in memory, the newest first. A search by name, branch, user, result or time continues in the history, and may give a short page that has a `next`.", runs::list)
             .query::<runs::ListQuery>()
             .gives::<run::RunPage>(200, "A page.")
             .refuses(&[Unavailable]),

@@ -21,6 +21,7 @@ use api::run::{
     BatchResult, EndRun, NewRun, RunPage, RunRecord, RunStanding, RunStarted, RunState, RunWorkers,
     RunningBatch, RunningBatches, TESTS, TestOutcome,
 };
+use api::run_search::{self, RunSearch};
 use api::task::{PAGE_MAX, RETRY_MAX, Retried, TaskState};
 use axum::Json;
 use axum::extract::State;
@@ -153,9 +154,42 @@ pub struct ListQuery {
     /// Any part of the name.
     name: Option<String>,
     project: Option<String>,
+    /// The git branch, in full.
+    branch: Option<String>,
+    /// Who started the run: `ann@laptop`, or `ann` on any host.
+    user: Option<String>,
+    /// `passed`, `failed`, `incomplete` or `nothing_ran`.
+    result: Option<String>,
+    /// Only runs that started at this time (RFC 3339) or later.
+    since: Option<String>,
+    /// Only runs that started before this time.
+    until: Option<String>,
     #[serde(default)]
     consistency: Consistency,
     min_index: Option<u64>,
+}
+
+impl ListQuery {
+    fn search(&self) -> ApiResult<RunSearch> {
+        let refusal = |key: &str, expected: &str| {
+            ApiError::new(ErrorCode::Validation, format!("query: `{key}` must be {expected}"))
+        };
+        let time_of = |key: &str, text: &str| {
+            listener::time::parse(text).ok_or_else(|| refusal(key, "a time such as 2026-01-31T12:00:00Z"))
+        };
+        let result_of = |name: &str| {
+            run_search::result_named(name)
+                .ok_or_else(|| refusal("result", "passed, failed, incomplete or nothing_ran"))
+        };
+
+        let mut search = RunSearch::default();
+        search.branch.clone_from(&self.branch);
+        search.user.clone_from(&self.user);
+        search.result = self.result.as_deref().map(result_of).transpose()?;
+        search.since = self.since.as_deref().map(|text| time_of("since", text)).transpose()?;
+        search.until = self.until.as_deref().map(|text| time_of("until", text)).transpose()?;
+        Ok(search)
+    }
 }
 
 /// Lists one page of runs, the newest first.
@@ -165,14 +199,16 @@ pub(crate) async fn list(
     relay: Relay,
 ) -> ApiResult<Response> {
     let limit = page_limit(query.limit)?;
+    let search = query.search()?;
     app.catch_up(query.consistency, query.min_index).await?;
     let ListQuery { before, state, name, project, .. } = query;
-    let filter = RunFilter { before, state, name, project, limit };
+    let filter = RunFilter { before, state, name, project, search, limit };
     let page = app.node.machine().runs(&filter);
 
-    // A plain list shows only the runs in memory. A search by name continues in the store, once it has reached the last
-    // page of the runs in memory.
-    let continues_in_store = filter.name.is_some() && page.next.is_none();
+    // A plain list shows only the runs in memory. A search continues in the store, once it has reached the last page of
+    // the runs in memory.
+    let is_search = filter.name.is_some() || !filter.search.is_empty();
+    let continues_in_store = is_search && page.next.is_none();
     if !continues_in_store {
         return Ok(json(page, None));
     }
@@ -195,13 +231,15 @@ async fn add_stored_runs(app: &App, filter: RunFilter, mut runs: Vec<RunRecord>)
     let stored = app.ask_store(move |store| store.runs(&RunFilter { limit: limit + 1, ..filter })).await?;
 
     // For a run that is in both places, the record in memory counts, because the store may be behind.
-    runs.extend(stored.into_iter().filter(|record| app.node.machine().run(record.run).is_none()));
+    runs.extend(stored.runs.into_iter().filter(|record| app.node.machine().run(record.run).is_none()));
+    // If the store has stopped its search early, the older runs in memory belong to a later page.
+    runs.retain(|record| stored.next.is_none_or(|last_searched| record.run >= last_searched));
     runs.sort_by_key(|record| std::cmp::Reverse(record.run));
     // A run appears twice if it left memory while the store was queried.
     runs.dedup_by_key(|record| record.run);
 
     // If another page follows, it continues from the last run of this page.
-    let next = (runs.len() > limit).then(|| runs[limit - 1].run);
+    let next = (runs.len() > limit).then(|| runs[limit - 1].run).or(stored.next);
     runs.truncate(limit);
     Ok(RunPage { runs, next })
 }

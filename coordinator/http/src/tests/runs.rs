@@ -223,6 +223,40 @@ async fn a_result_that_is_no_entry_of_the_log_is_refused_and_the_batch_goes_on()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn runs_in_memory_and_in_the_history_are_found_by_branch_user_result_and_time() {
+    let live = Live::leading().await;
+    assert_eq!(live.post("/api/settings", json!({"finished_runs": 1})).await.status, 200);
+    for (n, branch, user) in
+        [(1, "main", "ann@a"), (2, "fix", "ann@b"), (3, "main", "bob@a"), (4, "main", "ann@a")]
+    {
+        // The long origin makes the store pack the record. Only run 2 lists no tests.
+        let tests = u32::from(n != 2);
+        let run = json!({"labels": {"branch": branch}, "started_by": user, "tests": tests, "origin": "x".repeat(2_000)});
+        start(&live, &format!("r{n}"), run).await;
+        live.act(&format!("/api/runs/{n}/end")).await;
+    }
+    assert_eq!(live.get("/api/runs/1").await.body["state"], "finished");
+
+    for (query, expected) in [
+        ("branch=main&user=ann", json!([[4, 1], null])),
+        ("branch=main&limit=2", json!([[4, 3], 3])),
+        ("user=ann%40b", json!([[2], null])),
+        ("result=nothing_ran", json!([[2], null])),
+        ("since=2001-01-01&before=3", json!([[2, 1], null])),
+        ("since=2999-01-01", json!([[], null])),
+        ("until=2001-01-01", json!([[], null])),
+    ] {
+        let page = live.get(&format!("/api/runs?{query}")).await.body;
+        let numbers = Vec::from_iter(page["runs"].as_array().unwrap().iter().map(|run| &run["run"]));
+        assert_eq!(json!([numbers, page["next"]]), expected, "{query}: {page}");
+    }
+    for wrong in ["result=green", "since=yesterday"] {
+        assert_eq!(live.get(&format!("/api/runs?{wrong}")).await.status, 422, "{wrong}");
+    }
+    live.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_has_left_memory_is_found_by_name() {
     let live = Live::leading().await;
     assert_eq!(live.post("/api/settings", json!({"finished_runs": 1})).await.status, 200);

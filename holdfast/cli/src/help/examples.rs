@@ -68,6 +68,7 @@ pub const OF_COMMANDS: &[Example] = &[
     example("Write the settings of the project in this folder", "holdfast init"),
     example("List the latest runs", "holdfast runs list"),
     example("List those of one project", "holdfast runs list --project shop --limit 50"),
+    example("List last week's failed runs of a branch", "holdfast runs list --branch main --result failed --since 7d"),
     example("See which tests of run 42 failed or were flaky", "holdfast runs show 42"),
     example("Run its failed tests again", "holdfast runs retry 42 --failed"),
     example("Stop a run", "holdfast runs cancel 42 --reason 'wrong branch'"),

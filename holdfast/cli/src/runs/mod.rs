@@ -9,6 +9,7 @@
 
 mod compare;
 mod files;
+mod list;
 mod retry;
 mod time;
 mod verdicts;
@@ -35,7 +36,7 @@ const SHOWN_FAILURES: usize = 100;
 #[derive(Debug, clap::Subcommand)]
 pub enum RunsCommand {
     /// List runs, the newest first.
-    List(ListCommand),
+    List(list::ListCommand),
     /// Show a run with where its time went, its failed and flaky tests, and what is running now.
     Show(RunArgs),
     /// Run a run's tests again, as a new run. For a run of `submit`, queue its failed and cancelled tasks again.
@@ -63,24 +64,6 @@ pub struct RunArgs {
     cluster: ClusterArgs,
     /// The run's number, or the id that its client gave it.
     run: String,
-}
-
-#[derive(Debug, clap::Args)]
-pub struct ListCommand {
-    #[command(flatten)]
-    cluster: ClusterArgs,
-    /// Only runs of this project.
-    #[arg(long)]
-    project: Option<String>,
-    /// Only runs with this in their name.
-    #[arg(long)]
-    name: Option<String>,
-    /// Only runs that have not ended.
-    #[arg(long)]
-    running: bool,
-    /// Maximum number of runs.
-    #[arg(long, default_value_t = 20, value_name = "N", value_parser = limit)]
-    limit: usize,
 }
 
 #[derive(Debug, clap::Args)]
@@ -232,48 +215,6 @@ fn elapsed_time(run: &RunRecord) -> String {
 fn preparation_time(run: &RunRecord) -> Option<String> {
     let seconds: f64 = run.spec.labels.get(PREPARING_LABEL)?.parse().ok()?;
     Duration::try_from_secs_f64(seconds).ok().map(print::duration)
-}
-
-impl ListCommand {
-    async fn run(self) -> Result<u8, CliError> {
-        let mut path = format!("/api/runs?limit={}", self.limit);
-        for (name, value) in [("project", &self.project), ("name", &self.name)] {
-            if let Some(value) = value {
-                path.push_str(&format!("&{name}={}", percent_encode(value)));
-            }
-        }
-        if self.running {
-            path.push_str(&format!("&state={}", RunState::Running.as_str()));
-        }
-
-        let page: RunPage = history_read::get(&self.cluster.client()?, &path).await?;
-        if self.cluster.json {
-            print::json(&page);
-            return Ok(0);
-        }
-
-        let rows = page.runs.iter().map(|run| {
-            let cells = [
-                number_of(run).to_string(),
-                run.spec.name.clone(),
-                print::or_dash(run.spec.project.as_ref()),
-                run.state.as_str().to_owned(),
-                outcome_summary(run),
-                print::or_dash(run.result().map(RunResult::as_str)),
-                elapsed_time(run),
-                run.started_at.to_string(),
-                print::or_dash(run.spec.started_by.as_ref()),
-            ];
-            (tone(run), cells)
-        });
-
-        // OUTCOME has any number of words, or none. So scripts count the columns before it from the left, and those
-        // after it from the right. A new column must go directly after OUTCOME, where it changes neither count.
-        let header = ["RUN", "NAME", "PROJECT", "STATE", "OUTCOME", "RESULT", "TOOK", "STARTED", "BY"];
-        let result_column = 5;
-        print::table_of_states(header, result_column, rows);
-        Ok(0)
-    }
 }
 
 /// The output of `runs show --json`.

@@ -49,6 +49,7 @@ pub mod relay;
 pub mod repair;
 pub mod report;
 pub mod run;
+pub mod run_search;
 pub mod service;
 pub mod start;
 pub mod task;

@@ -17,6 +17,7 @@ use crate::pages::search::{self, SearchResults};
 use crate::pages::test_results::{self, TestBackground, TestQuery};
 use crate::shared::Shared;
 use api::run::{RunPage, RunRecord, RunTest, RunTestPage, TestHistoryPage};
+use api::run_search::{self, RunSearch};
 use api::task::TaskRecord;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
@@ -74,7 +75,35 @@ struct RunsAddress {
     state: String,
     name: String,
     project: String,
+    branch: String,
+    user: String,
+    result: String,
+    since: String,
+    until: String,
     before: String,
+}
+
+impl RunsAddress {
+    /// Reads the conditions of the search. A field that the form has sent empty sets none.
+    fn search(&self) -> Result<RunSearch, String> {
+        let filled = |text: &str| Some(clean_search_text(text)).filter(|text| !text.is_empty());
+        let time_of = |text: String| {
+            listener::time::parse(&text)
+                .ok_or_else(|| format!("{} is not a time such as 2026-01-31T12:00.", shorten(&text, 60)))
+        };
+        let result_of = |name: String| {
+            run_search::result_named(&name)
+                .ok_or_else(|| format!("There is no result {}.", shorten(&name, 60)))
+        };
+
+        let mut search = RunSearch::default();
+        search.branch = filled(&self.branch);
+        search.user = filled(&self.user);
+        search.result = filled(&self.result).map(result_of).transpose()?;
+        search.since = filled(&self.since).map(time_of).transpose()?;
+        search.until = filled(&self.until).map(time_of).transpose()?;
+        Ok(search)
+    }
 }
 
 /// Trims a search text that the user typed, and limits its length.
@@ -90,14 +119,36 @@ async fn runs_page(State(shared): State<Arc<Shared>>, Query(address): Query<Runs
         return bad_address(&shared, &text);
     }
 
+    let search = match address.search() {
+        Ok(search) => search,
+        Err(why) => return bad_address(&shared, &why),
+    };
+
     let wanted = RunQuery {
         state,
+        search,
         name: clean_search_text(&address.name),
         project: clean_search_text(&address.project),
         before: address.before.parse().ok(),
     };
-    let lookup = shared.reader.ask_any(&model, &wanted.path(), LIST_BYTES).await;
+    let lookup = find_runs(&shared, &model, &wanted).await;
     page(StatusCode::OK, &runs::runs_page(&model, &wanted, &lookup))
+}
+
+/// Fetches one page of the wanted runs. If no node can apply the search, the monitor searches as many runs as a node lists
+/// at once, and the page links to the older ones.
+async fn find_runs(shared: &Shared, model: &PageModel, wanted: &RunQuery) -> ClusterLookup<RunPage> {
+    let lookup = shared.reader.ask_any(model, &wanted.path(), LIST_BYTES).await;
+    if lookup.outcome.is_ok() || wanted.search.is_empty() {
+        return lookup;
+    }
+
+    let mut lookup = shared.reader.ask_any::<RunPage>(model, &wanted.path_without_search(), LIST_BYTES).await;
+    if let Ok(answer) = &mut lookup.outcome {
+        let unsearched = std::mem::replace(&mut answer.value, RunPage { runs: Vec::new(), next: None });
+        wanted.search.add_matches(&mut answer.value, unsearched, runs::PAGE_ROWS);
+    }
+    lookup
 }
 
 /// The answer, or the page that says why there is none.

@@ -368,6 +368,25 @@ fn what_runs_now_is_named() {
 }
 
 #[test]
+fn a_search_stays_in_the_form_and_in_the_links() {
+    let mut wanted = RunQuery::default();
+    wanted.search.branch = Some(HOSTILE.into());
+    wanted.search.user = Some("ann".into());
+    wanted.search.result = Some(api::run::RunResult::Failed);
+
+    let page = answered(RunPage { runs: vec![], next: Some(418) });
+    let html = runs_page(&seen(), &wanted, &page).render().unwrap();
+    assert_harmless(&html);
+    for part in ["value=\"failed\" selected", "user=ann&#38;result=failed&#38;before=418", "No match so far"]
+    {
+        assert!(html.contains(part), "{part} is not in {html}");
+    }
+
+    assert!(wanted.path().contains("&user=ann&result=failed&"));
+    assert_eq!(wanted.path_without_search(), "/api/runs?limit=1000&consistency=local&name=");
+}
+
+#[test]
 fn a_list_of_runs_says_why_it_is_empty() {
     let list = |wanted: &RunQuery, asked: &ClusterLookup<RunPage>| {
         runs_page(&seen(), wanted, asked).render().unwrap()
