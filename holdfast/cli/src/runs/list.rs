@@ -273,18 +273,20 @@ mod tests {
         <Program as clap::Parser>::parse_from(["list"].into_iter().chain(options.split(' '))).list
     }
 
-    /// Starts a node that knows no search, and sends its runs 9 to 1 in pages of three. Ann has started runs 8, 4 and 2.
+    /// A run's record. Ann has started runs 8, 4 and 2.
+    fn finished_run(number: u64) -> serde_json::Value {
+        let user = if [8, 4, 2].contains(&number) { "ann@laptop" } else { "bob@ci" };
+        json!({
+            "run": number, "spec": {"run_id": "r", "name": "n", "started_by": user}, "state": "finished",
+            "outcomes": api::run::TestCounts::default(), "tasks": api::run::RunTasks::default(),
+            "started_at": "2026-01-01T00:00:00Z",
+        })
+    }
+
+    /// Starts a node that knows no search, and sends its runs 9 to 1 in pages of three.
     fn old_node() -> String {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let run = |number: u64| {
-            let user = if [8, 4, 2].contains(&number) { "ann@laptop" } else { "bob@ci" };
-            json!({
-                "run": number, "spec": {"run_id": "r", "name": "n", "started_by": user}, "state": "finished",
-                "outcomes": api::run::TestCounts::default(), "tasks": api::run::RunTasks::default(),
-                "started_at": "2026-01-01T00:00:00Z",
-            })
-        };
 
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
@@ -296,7 +298,7 @@ mod tests {
                 } else {
                     let before =
                         head.split_once("before=").map_or(10, |(_, rest)| rest[..1].parse().unwrap());
-                    let runs = Vec::from_iter((before - 3..before).rev().map(run));
+                    let runs = Vec::from_iter((before - 3..before).rev().map(finished_run));
                     (200, json!({"runs": runs, "next": (before > 4).then_some(before - 3)}))
                 };
                 let _ = write!(stream, "HTTP/1.0 {status} -\r\n\r\n{body}");
@@ -315,6 +317,16 @@ mod tests {
         let found = list.find(&client, &search, Searcher::Command).await.unwrap();
         assert_eq!(Vec::from_iter(found.runs.iter().map(number_of)), [8, 4]);
         assert_eq!(found.next, Some(4));
+    }
+
+    #[test]
+    fn a_run_whose_tasks_have_ended_says_why_it_is_still_running() {
+        let mut run: RunRecord = serde_json::from_value(finished_run(1)).unwrap();
+        run.tasks.completed = 1;
+        assert_eq!(outcome_summary(&run), "1 completed");
+
+        run.state = RunState::Running;
+        assert_eq!(outcome_summary(&run), "1 completed, open for more tasks");
     }
 
     #[test]

@@ -201,6 +201,12 @@ fn outcome_summary(run: &RunRecord) -> String {
             parts.push(format!("{} {what}", print::grouped(count as usize)));
         }
     }
+
+    // A run of single tasks stays open after its last task, until its client ends it or it has been idle for a while.
+    let has_open_tasks = run.tasks.waiting > 0 || run.tasks.running > 0;
+    if run.state == RunState::Running && has_only_single_tasks(run) && !has_open_tasks {
+        parts.push("open for more tasks".to_owned());
+    }
     parts.join(", ")
 }
 

@@ -283,6 +283,11 @@ impl SubmitCommand {
 
         if !self.wait {
             self.print_ids(&run_id, run);
+            // Closing the run lets it finish with its last task. A run with a chosen id stays open, because a script may
+            // submit more tasks under that id. If closing fails, the cluster ends the run once it is idle.
+            if self.id_prefix.is_none() {
+                let _ = tokio::time::timeout(END_LIMIT, end(client, &run.number.to_string(), None)).await;
+            }
             return Ok(());
         }
         self.wait_for_tasks(client, worker_needs, run).await
