@@ -5,7 +5,7 @@
 //! snapshot and the compaction are skipped. A database with damaged content is left alone.
 
 use crate::health::{Sampler, disk_is_short};
-use crate::integrity::{Integrity, Present};
+use crate::integrity::{Integrity, Present, PruneObstacle, Pruned};
 use crate::piece_cache::PieceCache;
 use api::admin::CleanedUp;
 use api::service::Reason;
@@ -193,9 +193,9 @@ impl CleanUp {
 
         let current_time = self.integrity.check_clocks();
         let progress = |rows| operation.set_detail(format!("deleted {rows} rows of old history"));
-        let rows = self.integrity.prune(current_time, operation.token(), progress);
+        let pruned = self.integrity.prune(current_time, operation.token(), progress);
 
-        steps.push(format!("deleted {rows} rows of history past their retention"));
+        steps.push(describe_pruning(pruned));
         match current_time {
             Present::Known(_) => {}
             Present::Jumped { .. } => steps.push(
@@ -230,6 +230,25 @@ impl CleanUp {
             operation.set_detail(format!("compacting the database: copied {}", program::units::bytes(bytes)))
         };
         self.store.compact(reserve_bytes, COMPACTION_LIMIT, progress).map_err(|error| error.to_string())
+    }
+}
+
+/// Says how much old history was deleted, and why not all of it.
+fn describe_pruning(Pruned { rows, obstacle }: Pruned) -> String {
+    let deleted = format!("deleted {rows} rows of history past their retention");
+    let why = match obstacle {
+        None => return deleted,
+        Some(PruneObstacle::CopyingHistory) => {
+            "the node is still copying its history; clean up again afterwards".into()
+        }
+        Some(PruneObstacle::Unhealthy(detail)) => format!("the database is unhealthy: {detail}"),
+        Some(PruneObstacle::Failed(error)) => error,
+        Some(PruneObstacle::Cancelled) => "the clean-up was cancelled".into(),
+    };
+    if rows == 0 {
+        format!("can't delete old history: {why}")
+    } else {
+        format!("{deleted}, and then stopped: {why}")
     }
 }
 
@@ -272,6 +291,18 @@ mod tests {
 
         let damaged = StoreHealth { damaged: true, unusable: true, ..StoreHealth::default() };
         assert!(reason_to_skip_database(false, &damaged).unwrap().contains("must be rebuilt"));
+    }
+
+    #[test]
+    fn a_deletion_that_could_not_run_gives_the_reason_instead_of_a_count() {
+        let unhealthy = |rows| Pruned { rows, obstacle: Some(PruneObstacle::Unhealthy("rebuilding".into())) };
+
+        assert_eq!(
+            describe_pruning(unhealthy(0)),
+            "can't delete old history: the database is unhealthy: rebuilding"
+        );
+        let partial = describe_pruning(unhealthy(7));
+        assert!(partial.starts_with("deleted 7 rows") && partial.ends_with("rebuilding"), "{partial}");
     }
 
     #[test]

@@ -24,7 +24,7 @@ mod retention;
 mod retention_clock;
 
 pub(crate) use duty_cycle::DutyCycle;
-pub(crate) use retention::Present;
+pub(crate) use retention::{Present, PruneObstacle, Pruned};
 
 use api::admin::IntegrityCheck;
 use api::integrity::{CheckOutcome, CheckResult};

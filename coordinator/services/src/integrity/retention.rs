@@ -257,11 +257,11 @@ impl Integrity {
         );
     }
 
-    /// Deletes history that is past its retention, and returns the number of rows.
-    pub(crate) fn prune(&self, present: Present, stop: &CancellationToken, progress: impl Fn(u64)) -> u64 {
+    /// Deletes history that is past its retention, as far as that is possible now.
+    pub(crate) fn prune(&self, present: Present, stop: &CancellationToken, progress: impl Fn(u64)) -> Pruned {
         self.report_suspension(present);
         if self.is_copying_history() {
-            return 0;
+            return Pruned { rows: 0, obstacle: Some(PruneObstacle::CopyingHistory) };
         }
 
         let config = self.inner.config.config();
@@ -280,10 +280,18 @@ impl Integrity {
         };
 
         let mut deleted = 0;
-        while self.inner.store.health().healthy && !stop.is_cancelled() {
+        let obstacle = loop {
+            let health = self.inner.store.health();
+            if !health.healthy {
+                break Some(PruneObstacle::Unhealthy(health.detail));
+            }
+            if stop.is_cancelled() {
+                break Some(PruneObstacle::Cancelled);
+            }
+
             let began = std::time::Instant::now();
             match self.inner.store.prune(retention, PRUNE_LIMIT) {
-                Ok(0) => break,
+                Ok(0) => break None,
                 Ok(rows) => deleted += rows,
                 Err(error) => {
                     Reason::CannotTidy.about("retention").recur(
@@ -291,20 +299,40 @@ impl Integrity {
                         format!("can't delete old history; retrying: {error}"),
                         "Fix what the error names.",
                     );
-                    break;
+                    break Some(PruneObstacle::Failed(error.to_string()));
                 }
             }
             progress(deleted);
             if !DutyCycle::share(PRUNE_SHARE).pause(began.elapsed(), stop) {
-                break;
+                break Some(PruneObstacle::Cancelled);
             }
-        }
+        };
 
         if deleted > 0 {
             tracing::info!(rows = deleted, "deleted old history");
         }
-        deleted
+        Pruned { rows: deleted, obstacle }
     }
+}
+
+/// How far the deletion of old history has come.
+#[derive(Debug)]
+pub(crate) struct Pruned {
+    pub rows: u64,
+    /// Why history that is past its retention may remain.
+    pub obstacle: Option<PruneObstacle>,
+}
+
+/// What has kept old history from being deleted.
+#[derive(Debug)]
+pub(crate) enum PruneObstacle {
+    /// The node is fetching or converting its history.
+    CopyingHistory,
+    /// The store takes no writes. The text is its state, and what to do.
+    Unhealthy(String),
+    /// The store has answered with this error.
+    Failed(String),
+    Cancelled,
 }
 
 /// A jump in the nearest whole days, or in hours if it is short.
