@@ -147,6 +147,7 @@ pub fn tls_fault(error: &reqwest::Error) -> Option<String> {
 fn is_expected_document(path: &[&str], text: &str) -> bool {
     match path.last().copied() {
         Some("report.html") => text.contains("<h1>Report: ") && text.contains("</html>"),
+        Some("logs.txt") => !text.trim_start().starts_with('<'),
         Some("postmortem.md") => text.starts_with("# "),
         _ => serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok(),
     }

@@ -60,7 +60,7 @@ fn add_node<W: Write>(tar: &mut tar::Builder<W>, node: &NodeObservation) -> io::
 
 /// Returns the folder for a node's id or address. A valid id stays as it is, so that no two nodes share a folder. In
 /// any other name, unsafe characters are replaced.
-fn node_folder(name: &str) -> String {
+pub(super) fn node_folder(name: &str) -> String {
     let is_valid_id = api::name::fault_of_node_id(name).is_none();
     let is_address = api::name::fault_of_address(name).is_none();
     if is_valid_id && !is_address {
@@ -103,7 +103,7 @@ mod tests {
             documents: [("logs.json", serde_json::json!({"lines": []}))].into(),
             ..NodeObservation::default()
         };
-        create(&path, std::slice::from_ref(&node), &[("verdict.txt", "all is well".into())]).unwrap();
+        create(&path, std::slice::from_ref(&node), &[("verdict.txt".into(), "all is well".into())]).unwrap();
         let mut tar = tar::Archive::new(flate2::read::GzDecoder::new(std::fs::File::open(&path).unwrap()));
         let mut names = Vec::new();
         for entry in tar.entries().unwrap() {

@@ -40,8 +40,8 @@ const WATCH_LIMIT: Duration = Duration::from_secs(12);
 /// It also answers five questions on whether the cluster is protected against the next failure.
 ///
 /// The archive holds each node's report, health, config, members, last log lines, log entries (without their
-/// contents) and metrics, without secrets. It also has the monitor's incidents and report, and the audit of the
-/// recovery daemon. Whatever does not respond is listed.
+/// contents) and metrics, without secrets. It also has the monitor's incidents, report and stored log lines, and
+/// the audit of the recovery daemon. Whatever does not respond is listed.
 ///
 /// Exit code 0: no problems found. 1: problems found. 2: no node responds, or the archive can't be written.
 #[derive(Debug, clap::Args)]
@@ -208,11 +208,12 @@ impl DoctorCommand {
 
     /// Returns the archive's files that don't come from a node: the verdict, and the records of monitor and daemon.
     async fn archive_files(&self, examination: &Examination) -> Vec<NamedText> {
-        let mut files = vec![("verdict.txt", examination.text(ProtectionDetail::Full, Palette::Plain))];
+        let mut files =
+            vec![("verdict.txt".to_owned(), examination.text(ProtectionDetail::Full, Palette::Plain))];
 
         let daemon = DaemonArgs::at(&self.recovery, self.cluster.ca.clone());
         let (monitor_files, daemon_file) = tokio::join!(
-            records::monitor_files(&examination.monitor),
+            records::monitor_files(&examination.monitor, &examination.nodes),
             records::daemon_file(&daemon, &examination.cluster_ids)
         );
         files.extend(monitor_files);
