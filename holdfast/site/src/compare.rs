@@ -76,6 +76,8 @@ pub struct Host {
     /// Where Prometheus has stored metrics, and Alertmanager silences, if they have any.
     pub stored_data: BTreeMap<Service, String>,
     pub identity: Option<Identity>,
+    /// See [`Findings::machine`].
+    pub machine: Option<String>,
     pub now_s: u64,
 }
 
@@ -129,6 +131,21 @@ pub struct Findings {
     /// The host name in the host's record, if the bundle gives the host another name.
     #[serde(default)]
     pub earlier_name: Option<String>,
+    /// Tells this machine from all others until its next boot. Two names with the same value lead to one machine.
+    /// Releases up to 0.3.0 don't report it.
+    #[serde(default)]
+    pub machine: Option<String>,
+}
+
+/// Returns the names of each machine that has answered under more than one.
+pub fn names_of_one_machine(hosts: &BTreeMap<String, Findings>) -> Vec<Vec<&str>> {
+    let mut names_by_machine = BTreeMap::<_, Vec<&str>>::new();
+    for (host, found) in hosts {
+        if let Some(machine) = &found.machine {
+            names_by_machine.entry(machine).or_default().push(host);
+        }
+    }
+    names_by_machine.into_values().filter(|names| names.len() > 1).collect()
 }
 
 impl Findings {
@@ -273,6 +290,7 @@ impl Host {
             is_current: true,
             new_services,
             earlier_name: record.filter(|record| record.has_other_name(bundle)).map(|it| it.host.clone()),
+            machine: self.machine.clone(),
         })
     }
 

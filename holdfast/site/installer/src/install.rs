@@ -25,6 +25,7 @@ use site::compare::{Change, Findings, Host, Record};
 use site::render::variable;
 use site::{DATA_DIR, Error, HOST_PROFILE, RECORD, accounts};
 use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -77,10 +78,11 @@ impl InstallCommand {
             return Err(CliError::Usage("only root can install a bundle; run this with sudo".into()));
         }
         let limit = Duration::from_secs(self.timeout_seconds);
-        let _lock = lock_host(limit).await?;
+        let lock = lock_host(limit).await?;
 
         separate_accounts_if_possible(&mut bundle);
         let mut host = system::observe(&bundle)?;
+        host.machine = machine_of(&lock);
         self.request_backup_if_asked(&mut host);
         if self.accept_stale {
             add_revision_of_host(&mut bundle, &host);
@@ -194,6 +196,16 @@ async fn lock_host(limit: Duration) -> Result<std::fs::File, CliError> {
     let try_lock = async || lock.try_lock().map_err(|_| "it is still running".to_owned());
     wait_until("an earlier `holdfast site install` has ended", limit, try_lock).await?;
     Ok(lock)
+}
+
+/// Identifies this machine by its kernel's boot and its `lock` file.
+///
+/// `/etc/machine-id` and the host name would not do, because clones of one image often share them. Containers share the
+/// kernel, but each has its own lock file.
+fn machine_of(lock: &std::fs::File) -> Option<String> {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let file = lock.metadata().ok()?;
+    Some(site::digest(format!("{boot} {} {}", file.dev(), file.ino())))
 }
 
 /// Changes the bundle so that the monitor and the backup run under their own accounts, if this host has their groups.

@@ -131,12 +131,17 @@ impl Remote<'_> {
             {
                 // The error that ends the program replaces all earlier messages.
                 messages = vec![error.to_owned()];
-            } else if !line.is_empty() {
+            } else if !line.is_empty() && !is_error_document(&line) {
                 messages.push(line);
             }
         }
         messages.join("\n    ")
     }
+}
+
+/// Whether the line is the JSON document with which a command that was given `--json` repeats its error.
+fn is_error_document(line: &str) -> bool {
+    serde_json::from_str::<serde_json::Value>(line).is_ok_and(|document| document["error"].is_object())
 }
 
 /// Turns the exit status of `ssh` into a result. `messages` holds the messages from standard error.
@@ -182,6 +187,12 @@ async fn copy_after_mark(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_hosts_error_is_quoted_once() {
+        let stderr = b"holdfast: no systemd\n{\"error\":{\"message\":\"no systemd\"}}\n";
+        assert_eq!(Remote { user: None, host: "a" }.read_messages(&stderr[..]).await, "no systemd");
+    }
 
     #[tokio::test]
     async fn what_a_login_script_prints_is_no_part_of_the_output() {

@@ -6,7 +6,7 @@ use super::apply::{SiteRun, refused};
 use super::{check, network};
 use cli_base::{CliError, print};
 use site::bundle::Service;
-use site::compare::Findings;
+use site::compare::{Findings, names_of_one_machine};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns what each host would change. Fails with every reason why the site would not come up.
@@ -20,6 +20,7 @@ pub async fn survey(
     listed.retain(|host| !run.options.skip.contains(host));
     let mut hosts = run.install_on_hosts(listed.into_iter(), "--dry-run").await?;
 
+    check_aliases(&hosts)?;
     let earlier_names = check_renames(run, &hosts)?;
     let unlisted = unlisted_hosts(run, &earlier_names);
     hosts.extend(run.install_on_hosts(unlisted.into_iter(), "--dry-run").await?);
@@ -39,6 +40,18 @@ pub async fn survey(
     run.outdated_hosts =
         hosts.iter().filter(|(_, found)| !found.is_current).map(|(host, _)| host.clone()).collect();
     Ok(hosts)
+}
+
+/// Fails if several of the `hosts` are one machine. A machine takes the bundle of only one name.
+fn check_aliases(hosts: &BTreeMap<String, Findings>) -> Result<(), CliError> {
+    let faults = Vec::from_iter(names_of_one_machine(hosts).into_iter().map(|names| {
+        format!(
+            "{} are one machine. Use one name for it everywhere in site.json: a host may run a node, the monitor and a \
+             worker at once",
+            names.join(" and ")
+        )
+    }));
+    if faults.is_empty() { Ok(()) } else { Err(refused(&faults)) }
 }
 
 /// Announces each host whose name the operator has corrected, and returns the earlier names. Fails if site.json lists

@@ -78,3 +78,13 @@ fn a_running_site_tries_only_what_is_new_and_no_host_that_is_skipped() {
     assert_eq!(network::from_operator(&new.description, &hosts, true), []);
     assert_eq!(network::from_operator(&new.description, &hosts, false).len(), 2);
 }
+
+#[test]
+fn two_names_of_one_machine_are_found_but_hosts_that_do_not_say_are_not_compared() {
+    let machines = [("a", Some("1")), ("b", Some("2")), ("c", None), ("ops", Some("1")), ("w", None)];
+    let hosts = BTreeMap::from(machines.map(|(host, machine)| {
+        (host.to_owned(), Findings { machine: machine.map(str::to_owned), ..Findings::default() })
+    }));
+
+    assert_eq!(crate::compare::names_of_one_machine(&hosts), [["a", "ops"]]);
+}
