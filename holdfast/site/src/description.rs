@@ -68,6 +68,15 @@ pub struct Receivers {
     pub dead_mans_switch: Value,
 }
 
+/// Alerts that have no receiver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unheard {
+    Critical,
+    Warnings,
+    /// The site runs no Alertmanager, and its daemons call nobody. Only a Prometheus of the team's own could alert.
+    AllWithoutOwnPrometheus,
+}
+
 /// The values of the daemon's `alerts.webhook_format`.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -155,6 +164,15 @@ fn check_setting_by_host(
     Ok(())
 }
 
+/// Whether a receiver leads anywhere. Alertmanager accepts `{}` and `{"slack_configs": []}`, and then drops the alerts.
+fn names_a_target(receiver: &Value) -> bool {
+    match receiver {
+        Value::Object(integrations) => integrations.values().any(names_a_target),
+        Value::Array(entries) => !entries.is_empty(),
+        other => other.is_string(),
+    }
+}
+
 impl Receivers {
     /// Alertmanager's receivers, each with its name.
     pub(crate) fn alertmanager_receivers(&self) -> [(&'static str, &Value); 3] {
@@ -165,20 +183,25 @@ impl Receivers {
         ]
     }
 
-    /// Returns the kinds of alerts that have no receiver, each with the key in `receivers.json` that would set one.
-    pub fn alerts_without_receiver(&self, has_alertmanager: bool) -> Vec<(&'static str, &'static str)> {
-        if self.webhook.is_some() || !has_alertmanager {
+    /// Returns the alerts of this site that reach no person, as far as its files show.
+    pub fn unheard_alerts(&self, site: &Description) -> Vec<Unheard> {
+        // site.json may give the daemons a webhook in a file, or an Alertmanager of the team's own.
+        let own_alerts = site.recovery_config.get("alerts").unwrap_or(&Value::Null);
+        let has_own_path = names_a_target(&own_alerts["webhook_url_file"])
+            || names_a_target(&own_alerts["alertmanager_urls"]);
+        if self.webhook.is_some() || has_own_path {
             return Vec::new();
         }
+        if !site.prometheus {
+            return vec![Unheard::AllWithoutOwnPrometheus];
+        }
 
-        let mut missing = Vec::new();
-        if self.people_urgent.is_null() {
-            missing.push(("critical alerts", "people-urgent"));
-        }
-        if self.people.is_null() {
-            missing.push(("warnings", "people"));
-        }
-        missing
+        let receivers = [(Unheard::Critical, &self.people_urgent), (Unheard::Warnings, &self.people)];
+        receivers
+            .into_iter()
+            .filter(|(_, receiver)| !names_a_target(receiver))
+            .map(|(kind, _)| kind)
+            .collect()
     }
 
     /// Checks that each receiver is unset, a URL, or an object with valid integrations.

@@ -79,7 +79,15 @@ impl ApplyCommand {
         if let Some((kind, _)) = run.site.state.rotation {
             print::out(&rotate::unfinished_notice(&run.options.folder, kind));
         }
-        if run.options.dry_run { Ok(0) } else { summary::show(&run).await }
+        if !run.options.dry_run {
+            return summary::show(&run).await;
+        }
+
+        // Standard output has only the plan, which scripts compare.
+        check::receiver_warnings(&run.options.folder, &run.site)
+            .iter()
+            .for_each(|warning| print::say(warning));
+        Ok(0)
     }
 }
 

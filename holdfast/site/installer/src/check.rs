@@ -4,6 +4,7 @@ use super::configs::{self, ConfigFault, Place};
 use super::shell_path;
 use cli_base::{CliError, print};
 use site::bundle::Service;
+use site::description::Unheard;
 use site::folder::{Folder, Site};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -34,11 +35,16 @@ impl CheckCommand {
             )));
         }
 
-        print::out(&format!(
-            "The files in {0} are valid. To check the hosts and the network too: holdfast site apply {0} --dry-run",
-            shell_path(&self.folder)
-        ));
+        let folder = shell_path(&self.folder);
+        let warnings = receiver_warnings(&self.folder, &site);
+        let reservation = if warnings.is_empty() { "" } else { ", but some alerts have no receiver" };
+        print::out(&format!("The files in {folder} are valid{reservation}."));
+        warnings.iter().for_each(|warning| print::out(warning));
         print_advice(&self.folder, &site);
+
+        print::out(&format!(
+            "To check the hosts and the network too: holdfast site apply {folder} --dry-run"
+        ));
         Ok(0)
     }
 }
@@ -87,18 +93,24 @@ pub fn check(folder: &Folder, site: &Site) -> Result<BTreeSet<String>, CliError>
     Ok(unchecked)
 }
 
+/// Returns a warning for each kind of alert that has no receiver.
+pub fn receiver_warnings(folder: &Path, site: &Site) -> Vec<String> {
+    let file = shell_path(&folder.join("receivers.json"));
+    let warning = |kind| match kind {
+        Unheard::Critical => format!("warning: critical alerts reach nobody. Set `people-urgent` in {file}."),
+        Unheard::Warnings => format!("warning: warnings reach nobody. Set `people` in {file}."),
+        Unheard::AllWithoutOwnPrometheus => format!(
+            "warning: alerts reach nobody, unless a Prometheus and an Alertmanager of your own watch this site. To have \
+             the daemons page you, set `webhook` in {file}."
+        ),
+    };
+    site.receivers.unheard_alerts(&site.description).into_iter().map(warning).collect()
+}
+
 /// Prints a warning for each unsafe setting in the site's folder. These warnings do not stop an apply.
 pub fn print_advice(folder: &Path, site: &Site) {
     if site.has_expired_monitor_certificate() {
         print::out(&format!("warning: {EXPIRED_CERTIFICATE}."));
-    }
-
-    // Each kind of alert that has no receiver comes with the key that would set one.
-    for (kind, key) in site.receivers.alerts_without_receiver(site.description.prometheus) {
-        print::out(&format!(
-            "warning: {kind} reach nobody. Set `{key}` in {}.",
-            shell_path(&folder.join("receivers.json"))
-        ));
     }
 
     if site.has_unlimited_monitor_authority() && site.state.rotation.is_none() {

@@ -30,6 +30,13 @@ pub async fn show(run: &SiteRun) -> Result<u8, CliError> {
     let profile = log_in(run)?;
     let code = show_protection(run, profile).await?;
     workers::check(run).await?;
+
+    // The monitor has just answered whether a Prometheus of the team's own watches the site.
+    if run.site.description.prometheus {
+        check::receiver_warnings(&run.options.folder, &run.site)
+            .iter()
+            .for_each(|warning| print::out(warning));
+    }
     check::print_advice(&run.options.folder, &run.site);
     cli_base::upgrade_notice::remind(&run.client()?).await;
     Ok(code)

@@ -88,3 +88,27 @@ fn two_names_of_one_machine_are_found_but_hosts_that_do_not_say_are_not_compared
 
     assert_eq!(crate::compare::names_of_one_machine(&hosts), [["a", "ops"]]);
 }
+
+#[test]
+fn alerts_are_unheard_unless_a_receiver_leads_somewhere() {
+    use crate::description::Unheard::{AllWithoutOwnPrometheus, Critical, Warnings};
+
+    let url = "https://pager.example/";
+    let with_prometheus = json!({"prometheus": true});
+    let with_own_alertmanager = json!({"recovery_config": {"alerts": {"alertmanager_urls": [url]}}});
+    for (description, receivers, expected) in [
+        (&with_prometheus, json!({"people": url, "people-urgent": url}), vec![]),
+        (
+            &with_prometheus,
+            json!({"people": {}, "people-urgent": {"slack_configs": []}}),
+            vec![Critical, Warnings],
+        ),
+        (&json!({}), json!({"people": url, "people-urgent": url}), vec![AllWithoutOwnPrometheus]),
+        (&json!({}), json!({"webhook": url}), vec![]),
+        (&with_own_alertmanager, json!({}), vec![]),
+    ] {
+        let parsed: Receivers = serde_json::from_value(receivers.clone()).unwrap();
+        let site = serde_json::from_value(description.clone()).unwrap();
+        assert_eq!(parsed.unheard_alerts(&site), expected, "{description} {receivers}");
+    }
+}
