@@ -7,6 +7,7 @@
 
 mod client_address;
 pub(crate) mod crashes;
+mod held_workers;
 mod impact;
 mod last_words;
 pub mod message;

@@ -47,7 +47,10 @@ fn bad_workers(view: &ClusterView) -> Option<Wording> {
     }
 
     let title = "[Worker|Workers] NAMES [fails|fail] tasks that the other workers pass";
-    Some(with_title(fill(title, "NAMES", &ids, "")))
+    Some(Wording {
+        no_repair: Some("Holdfast does not repair the workers' hosts".into()),
+        ..with_title(fill(title, "NAMES", &ids, ""))
+    })
 }
 
 /// Words a partition as one broken link, if the finding names two nodes and all their links to other nodes work.

@@ -18,10 +18,12 @@ pub(super) fn of(situation: &Situation<'_>, no_repair: Option<String>) -> Repair
     }
 
     let taken = taken_steps(situation);
+    let hold = super::held_workers::sentence(situation.finding.cause, situation.view);
     let Repair { state, mut text } = match status(situation, no_repair) {
         Status::Described(repair) => repair,
         Status::Blocked { state, reason } => {
-            let beginning = if taken.is_empty() { "Not tried" } else { "Nothing more is tried" };
+            let has_acted = !taken.is_empty() || hold.is_some();
+            let beginning = if has_acted { "Nothing more is tried" } else { "Not tried" };
             Repair { state, text: format!("{beginning}, because {reason}") }
         }
     };
@@ -31,6 +33,10 @@ pub(super) fn of(situation: &Situation<'_>, no_repair: Option<String>) -> Repair
     if !is_listed && situation.finding.cause != Cause::CrashLoop {
         let steps = Vec::from_iter(taken.iter().copied().map(describe_step));
         text = format!("{} Steps taken: {}", with_full_stop(&text), steps.join("; "));
+    }
+
+    if let Some(hold) = hold {
+        text = format!("{hold}. {text}");
     }
 
     let has_tried_in_vain = state == RepairProgress::NotTried && !taken.is_empty();

@@ -1,5 +1,6 @@
 //! The wording of the causes that label a setback, which is a place where test runs go wrong.
 
+use super::held_workers::is_held;
 use super::{Command, NextStep, Wording};
 use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::ClusterView;
@@ -17,16 +18,10 @@ pub(super) fn wording(cause: Cause, view: &ClusterView) -> Option<Wording> {
     let command = Command::for_cluster(view, |cluster| format!("holdfast {subcommand} {cluster}"));
 
     let workers = if setback.scope == Scope::Workers { setback.names.as_slice() } else { &[] };
-    let (held, in_service): (Vec<String>, Vec<String>) =
-        workers.iter().cloned().partition(|id| is_held(id, view));
-
-    let mut no_repair = "Holdfast does not repair tests, or the workers' hosts".to_owned();
-    if !held.is_empty() {
-        no_repair += &fill(". Meanwhile, NAMES [is|are] on hold", "NAMES", &held, "");
-    }
+    let in_service = workers.iter().find(|id| !is_held(id, view));
 
     let mut next_step = NextStep::using(purpose, command, "").after(advice(cause, setback));
-    if let Some(worker) = in_service.first() {
+    if let Some(worker) = in_service {
         let worker = shell_word(worker);
         let hold = Command::for_cluster(view, |cluster| format!("holdfast workers hold {worker} {cluster}"));
         next_step =
@@ -36,16 +31,8 @@ pub(super) fn wording(cause: Cause, view: &ClusterView) -> Option<Wording> {
     Some(Wording {
         title: Some(fill(title(setback), "NAMES", &setback.names, "")),
         impact: Some(impact(setback)),
-        no_repair: Some(no_repair),
+        no_repair: Some("Holdfast does not repair tests, or the workers' hosts".to_owned()),
         next_step: Some(next_step),
-    })
-}
-
-/// Whether the cluster or an operator holds the worker.
-fn is_held(id: &String, view: &ClusterView) -> bool {
-    view.work_health().is_some_and(|work| {
-        work.held_by_operator.contains(id)
-            || work.bad_workers.iter().any(|bad| bad.worker_id == *id && bad.not_held_because.is_none())
     })
 }
 

@@ -156,8 +156,24 @@ fn an_incident_either_offers_a_hold_or_tells_of_it() {
 
         let account = format!("{:?}", incident.account);
         assert_eq!(account.contains("holdfast workers hold w2 "), offers_hold, "{account}");
-        assert_eq!(account.contains("Meanwhile, w2 is on hold"), !offers_hold, "{account}");
+        assert_eq!(incident.account.repair.text.contains("w2 is on hold"), !offers_hold, "{account}");
     }
+}
+
+#[test]
+fn the_repair_of_bad_workers_without_a_setback_names_those_on_hold() {
+    let work = json!({"bad_workers": [
+        {"worker_id": "w1", "confirmed": true},
+        {"worker_id": "w2", "confirmed": true, "not_held_because": "it is the last worker"},
+    ]});
+
+    let incident = only(incidents(json!({}), work));
+
+    assert_eq!(
+        incident.account.repair.text,
+        "Worker w1 is on hold, so runs go on without it. Nothing more is tried, because Holdfast does not repair the \
+         workers' hosts"
+    );
 }
 
 #[test]
