@@ -74,6 +74,10 @@ impl IncidentRecord {
         self.cause = Some(finding.cause).filter(|cause| cause.kind() == finding.kind);
         self.severity = self.severity.max(finding.severity);
         self.evidence.clone_from(&finding.evidence);
+        // The record also names the nodes that have recovered since.
+        if self.nodes != finding.nodes {
+            triage::diagnosis::attribution::name_node(&mut self.evidence, &finding.nodes);
+        }
         self.missing_history = None;
         // A drill affects exactly one node, so any other incident is a real failure.
         if self.nodes.len() != 1 {
@@ -97,7 +101,10 @@ impl IncidentRecord {
         let earlier_name = RecordName::of(self);
         let earlier_title = self.account.as_ref().map(|account| account.title.clone());
         self.update_from_finding(&incident.finding);
-        self.account = Some(incident.account.clone());
+        let account = self.account.insert(incident.account.clone());
+        if self.nodes != incident.finding.nodes {
+            triage::diagnosis::attribution::name_node(&mut account.evidence, &incident.finding.nodes);
+        }
 
         // The account's title mentions only the nodes that are still affected. If the record has more nodes than that,
         // keep the earlier title. If the record was renamed too, the earlier title is outdated, so make a new one.

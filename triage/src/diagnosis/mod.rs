@@ -8,6 +8,7 @@
 //!
 //! A finding that nothing explains is a root itself. Each root becomes one incident.
 
+pub mod attribution;
 pub mod cause;
 mod clock_lockout;
 pub mod command;
@@ -69,7 +70,7 @@ pub(crate) fn fold(
 /// Folds each finding into the first root that it repeats or follows from. `findings` is sorted by cause.
 fn fold_symptoms(findings: Vec<Finding>, view: &ClusterView) -> Vec<Explained> {
     let mut roots: Vec<Explained> = Vec::new();
-    for finding in findings {
+    for mut finding in findings {
         match roots
             .iter_mut()
             .find(|(root, _)| is_duplicate(root, &finding) || explains(root, &finding, view))
@@ -80,7 +81,12 @@ fn fold_symptoms(findings: Vec<Finding>, view: &ClusterView) -> Vec<Explained> {
             }
             // The headline already reports an outage, so an unknown cause of it adds no evidence.
             Some(_) if finding.cause == Unknown && finding.nodes.is_empty() => {}
-            Some((_, symptoms)) => symptoms.extend(finding.evidence.into_iter().take(1)),
+            Some((root, symptoms)) => {
+                if root.nodes != finding.nodes {
+                    attribution::name_node(&mut finding.evidence, &finding.nodes);
+                }
+                symptoms.extend(finding.evidence.into_iter().take(1));
+            }
             None => roots.push((finding, Vec::new())),
         }
     }
@@ -145,6 +151,11 @@ fn runs_without_data(finding: &Finding, view: &ClusterView) -> bool {
 /// Moves the nodes and the evidence of `next` into `joined`.
 fn absorb(joined: &mut Finding, next: &mut Finding) {
     conditions::add_remedy(joined, next);
+    if joined.nodes != next.nodes {
+        attribution::name_node(&mut joined.evidence, &joined.nodes);
+        attribution::name_node(&mut next.evidence, &next.nodes);
+    }
+
     joined.nodes.append(&mut next.nodes);
     joined.nodes.sort();
     joined.nodes.dedup();
