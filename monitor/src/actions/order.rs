@@ -261,7 +261,7 @@ impl Action {
 
         // If the daemon's plan covers only some of the incident's nodes, the title names them.
         let incident_title = match plan.filter(|plan| plan.nodes.len() < record.nodes.len()) {
-            Some(plan) => format!("{}, for {} only", record.title, plan.nodes.join(", ")),
+            Some(plan) => format!("{} (for {} only)", record.title, plan.nodes.join(", ")),
             None => record.title.clone(),
         };
 

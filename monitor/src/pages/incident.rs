@@ -253,11 +253,11 @@ pub(super) fn remarks(record: &IncidentRecord) -> Vec<String> {
 fn shared_outage(model: &PageModel, record: &IncidentRecord) -> Option<String> {
     let others = model.records.iter().filter(|other| other.id != record.id);
     let sharing = others.filter(|other| !other.impact.outages.is_disjoint(&record.impact.outages));
-    let titles: Vec<&str> = sharing.map(|other| other.title.as_str()).collect();
+    let titles: Vec<String> = sharing.map(|other| format!("“{}”", other.title)).collect();
     (!titles.is_empty()).then(|| {
         format!(
             "These incidents were part of the same outage, and show the same time without writes: {}.",
-            titles.join("; ")
+            program::headline::in_words(&titles)
         )
     })
 }

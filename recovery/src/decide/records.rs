@@ -47,7 +47,7 @@ pub(super) fn cause_record(round: &Round<'_>, plan: &Plan, phase: Phase, detail:
             .take(MAX_QUOTED_INCIDENTS);
         record.evidence.extend(
             monitor_incidents
-                .map(|incident| one_line(&format!("the monitor sees {}", incident.summary), 300)),
+                .map(|incident| one_line(&format!("the monitor reports: {}", incident.summary), 300)),
         );
     }
     record

@@ -253,7 +253,9 @@ fn is_already_mentioned(finding: &Finding, sentence: &str) -> bool {
 
 /// The finding's title, followed by its nodes if it has any.
 fn finding_clause(finding: &Finding) -> String {
-    if finding.nodes.is_empty() {
+    // The title of a condition is a whole sentence, which names its programs.
+    let is_sentence = finding.cause == Cause::Condition && finding.condition_reason().is_some();
+    if finding.nodes.is_empty() || is_sentence {
         finding.title()
     } else {
         format!("{} on {}", finding.title(), finding.nodes.join(", "))
