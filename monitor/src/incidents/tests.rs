@@ -411,6 +411,13 @@ async fn a_pause_that_is_too_short_to_measure_is_not_shown_as_none() {
     watch.rounds(4, |a| _ = a.kill(1));
     let row = crate::pages::incidents::row(&watch.recorder.records()[0], after(20.0));
     assert_eq!(row.without_writes.text, "under 3 s");
+
+    // A pause that was measured, and is just as short, has the same colour.
+    let mut record = IncidentRecord::clone(&watch.recorder.records()[0]);
+    record.impact.seconds_without_writes = 1.0;
+    record.impact.unobserved_seconds = 1.0;
+    let measured = crate::pages::incidents::row(&record, after(20.0)).without_writes;
+    assert_eq!((measured.text.as_str(), measured.tone), ("up to 2 s", row.without_writes.tone));
 }
 
 #[tokio::test]

@@ -48,14 +48,17 @@ pub(super) fn outcome(record: &IncidentRecord) -> Mark {
 pub(super) fn without_writes(record: &IncidentRecord) -> Mark {
     let outage_seconds = record.impact.seconds_without_writes;
     let unobserved_seconds = record.impact.unobserved_seconds;
-    let saw_outage = outage_seconds >= 0.5;
+
+    // A failover may begin and end between two rounds. This is the longest outage that could have been missed that way.
+    // It is 0 in the records of earlier versions.
+    let missable_seconds = record.impact.resolution_seconds;
 
     // The monitor can't tell whether writes succeed during the round in which a leader vanishes. So under two seconds
     // without observations are normal, and are added to give an upper bound. If more time was not observed, the
     // measured outage is only a lower bound.
     let is_well_observed = unobserved_seconds < 2.0;
 
-    if saw_outage {
+    if saw_outage(record) {
         let text = if !is_well_observed {
             format!("at least {}", seconds(outage_seconds))
         } else if unobserved_seconds > 0.0 {
@@ -63,19 +66,23 @@ pub(super) fn without_writes(record: &IncidentRecord) -> Mark {
         } else {
             seconds(outage_seconds)
         };
-        return Mark::new(Tone::Bad, text);
+
+        // A pause that could as well have been missed is no worse than one that was, so both look the same.
+        let is_brief = is_well_observed && outage_seconds <= missable_seconds;
+        return Mark::new(if is_brief { Tone::Idle } else { Tone::Bad }, text);
     }
 
-    // A failover may begin and end between two rounds. This is the longest outage that could have been missed that way.
-    // It is 0 in the records of earlier versions.
-    let missable_seconds = record.impact.resolution_seconds;
     if !is_well_observed {
         Mark::new(Tone::Idle, "unknown")
     } else if missable_seconds > 0.0 && may_pause_writes(record) {
-        Mark::new(Tone::Good, format!("under {}", seconds(missable_seconds + unobserved_seconds)))
+        Mark::new(Tone::Idle, format!("under {}", seconds(missable_seconds + unobserved_seconds)))
     } else {
         Mark::new(Tone::Good, "none seen")
     }
+}
+
+fn saw_outage(record: &IncidentRecord) -> bool {
+    record.impact.seconds_without_writes >= 0.5
 }
 
 /// Whether the incident's cause is unknown, or is of a kind that can keep the cluster from accepting tasks.
@@ -90,7 +97,7 @@ pub(super) fn impact_text(record: &IncidentRecord) -> Option<String> {
     let runs = record.impact.runs_delayed.len() as u64;
 
     let parts = [
-        lost.is_bad().then(|| format!("{} without writes", lost.text)),
+        saw_outage(record).then(|| format!("{} without writes", lost.text)),
         (refused > 0).then(|| format!("{} refused", counted(refused, "submission"))),
         (runs > 0).then(|| format!("{} delayed", counted(runs, "run"))),
     ];
