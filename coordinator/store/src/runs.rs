@@ -12,7 +12,7 @@
 
 use super::error::StoreContext;
 use super::row::{Cell, INLINE_TEST_BYTES, Row, steps, stored_test_name};
-use super::select::{each_packed, number, one_of, unpacked_rows};
+use super::select::{all, each_packed, number, one_of, unpacked_rows};
 use super::table::{RUNS, TESTS};
 use super::{Store, StoreError};
 use api::run::{
@@ -282,7 +282,18 @@ impl Store {
             offset(filter.after)
         );
         self.on_own_connection(|connection| {
-            read_test_page(connection, &count_sql, &page_sql, &condition, filter.after)
+            let values = condition.values();
+            let mut statement = connection.prepare(&page_sql).tried("prepare the query of tests")?;
+            let sizes = statement.query_map(values.as_slice(), |row| row.try_into());
+            let sizes: Vec<(u64, u64)> = sizes.and_then(Iterator::collect).tried("find tests")?;
+
+            // A first page that is not full has all the tests, which saves a second scan.
+            let total = if filter.after == 0 && sizes.len() < filter.limit {
+                sizes.len() as u64
+            } else {
+                connection.query_row(&count_sql, values.as_slice(), |row| row.get(0)).tried("count tests")?
+            };
+            read_test_page(connection, &sizes, total, filter.after)
         })
     }
 
@@ -342,17 +353,26 @@ impl Store {
 
         let _only_wide_query = self.shared.wide_query.lock();
         let recent = format!("FROM tests t WHERE t.seq >= {}", self.on_own_connection(first_recent_batch)?);
-        let from = format!("{recent}{}", condition.sql);
-        let count_sql = format!("SELECT count(DISTINCT t.test) {from}");
-        // The inner query finds the newest verdict of each test. The outer query adds the size of its texts.
-        let page_sql = format!(
-            "SELECT t.rowid, {TEXT_BYTES} {recent} AND t.rowid IN (
-                 SELECT arg_max(t.rowid, t.seq) {from} GROUP BY t.test
-                 ORDER BY max(t.seq) DESC, t.test LIMIT {limit})
-             ORDER BY t.seq DESC, t.test"
+
+        // Reading the names is what takes the time, so one scan finds both the newest verdicts and their total.
+        let newest_sql = format!(
+            "SELECT arg_max(t.rowid, t.seq), count(*) OVER () {recent}{} GROUP BY t.test
+             ORDER BY max(t.seq) DESC, t.test LIMIT {limit}",
+            condition.sql
         );
         let page = self.on_own_connection(|connection| {
-            read_test_page(connection, &count_sql, &page_sql, &condition, 0)
+            let mut statement = connection.prepare(&newest_sql).tried("prepare the search for tests")?;
+            let rows = statement.query_map(condition.values().as_slice(), |row| row.try_into());
+            let newest: Vec<(u64, u64)> = rows.and_then(Iterator::collect).tried("search for tests")?;
+            let total = newest.first().map_or(0, |(_, total)| *total);
+
+            let ids: Vec<u64> = newest.iter().map(|(id, _)| *id).collect();
+            let sizes_sql = format!(
+                "SELECT t.rowid, {TEXT_BYTES} FROM tests t WHERE {} ORDER BY t.seq DESC, t.test",
+                one_of("t.rowid", &ids)
+            );
+            let sizes = all(connection, &sizes_sql, |row| row.try_into())?;
+            read_test_page(connection, &sizes, total, 0)
         })?;
         Ok(RunTestPage { next: None, ..page })
     }
@@ -536,23 +556,15 @@ fn offset(after: u64) -> u64 {
 /// An SQL expression for the size of the texts of the verdict `t`.
 const TEXT_BYTES: &str = "strlen(t.test) + coalesce(t.text_bytes, 0)";
 
-/// Reads one page of tests. `page_sql` selects their row ids and sizes in the page's order, and `count_sql` gives the
-/// total over all pages. The page ends early if its texts would exceed [`super::row::STEP_BYTES`].
+/// Reads one page of tests. `sizes` has their row ids and sizes in the page's order, and `total` counts all pages. The
+/// page ends early if its texts would exceed [`super::row::STEP_BYTES`].
 fn read_test_page(
     connection: &Connection,
-    count_sql: &str,
-    page_sql: &str,
-    condition: &Condition,
+    sizes: &[(u64, u64)],
+    total: u64,
     after: u64,
 ) -> Result<RunTestPage, StoreError> {
-    let values = condition.values();
-    let total = connection.query_row(count_sql, values.as_slice(), |row| row.get(0));
-    let total: u64 = total.tried("count tests")?;
-
-    let mut statement = connection.prepare(page_sql).tried("prepare the query of tests")?;
-    let sizes = statement.query_map(values.as_slice(), |row| Ok((row.get(0)?, row.get(1)?)));
-    let sizes: Vec<(u64, u64)> = sizes.and_then(Iterator::collect).tried("find tests")?;
-    let Some(fitting) = steps(&sizes, |(_, bytes)| *bytes).next() else {
+    let Some(fitting) = steps(sizes, |(_, bytes)| *bytes).next() else {
         return Ok(RunTestPage { tests: Vec::new(), total, next: None });
     };
 
@@ -562,7 +574,7 @@ fn read_test_page(
     let sorted_ids = BTreeSet::from_iter(&ids);
     let mut rows_by_id: BTreeMap<_, _> = sorted_ids.into_iter().zip(rows).collect();
 
-    // Put the rows back into the order of `page_sql`.
+    // Put the rows back into the order of `sizes`.
     let tests: Vec<RunTest> = ids.iter().filter_map(|id| rows_by_id.remove(id)).map(parse_test_row).collect();
     let next_offset = after + tests.len() as u64;
     Ok(RunTestPage { tests, total, next: (next_offset < total).then_some(next_offset) })

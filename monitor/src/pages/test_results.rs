@@ -80,21 +80,16 @@ impl TestQuery {
         format!("/api/runs/{run}/tests{}", query(&fields))
     }
 
-    /// The API path to request next, if `page` lacks the test and is not the last page.
-    ///
-    /// A full name is looked up directly. For a cut name, the search continues on the next page. The first
-    /// request is always [`TestQuery::path_in`], because older nodes don't have the direct lookup.
+    /// The API path that looks the test up by its whole name, which is much quicker than a search. `None` if the name
+    /// was cut.
+    pub fn exact_path_in(&self, run: u64) -> Option<String> {
+        self.key.is_empty().then(|| format!("/api/runs/{run}/tests{}", query(&[("name", &self.name), LOCAL])))
+    }
+
+    /// The API path of the search's next page, if `page` lacks the test and is not the last page.
     pub fn path_after(&self, run: u64, page: &RunTestPage) -> Option<String> {
         let next = page.next?;
-        if self.pick(page).is_some() {
-            return None;
-        }
-
-        if self.key.is_empty() {
-            Some(format!("/api/runs/{run}/tests{}", query(&[("name", &self.name), LOCAL])))
-        } else {
-            Some(format!("{}&after={next}", self.path_in(run)))
-        }
+        self.pick(page).is_none().then(|| format!("{}&after={next}", self.path_in(run)))
     }
 
     /// The coordinator's API path for this test's results in the project's last runs.

@@ -281,7 +281,7 @@ async fn test_page(
     page(StatusCode::OK, &test_results::test_page(&model, &run, test, &background))
 }
 
-/// Pages through a run's tests until a page has the wanted one. Otherwise returns the last answer.
+/// Returns a page of the run's tests that has the wanted one, or else the last answer.
 async fn fetch_page_with_test(
     shared: &Shared,
     model: &PageModel,
@@ -289,6 +289,15 @@ async fn fetch_page_with_test(
     wanted: &TestQuery,
 ) -> ClusterLookup<RunTestPage> {
     const MAX_PAGES: usize = 50;
+
+    // Older nodes refuse the lookup by the whole name. They are searched instead.
+    if let Some(path) = wanted.exact_path_in(run) {
+        let lookup = shared.reader.ask_any(model, &path, LIST_BYTES).await;
+        if !matches!(lookup.outcome, Err(LookupFailure::Nobody)) {
+            return lookup;
+        }
+    }
+
     let mut lookup = shared.reader.ask_any(model, &wanted.path_in(run), LIST_BYTES).await;
     for _ in 1..MAX_PAGES {
         let Some(path) = lookup.value().and_then(|page| wanted.path_after(run, page)) else { break };
