@@ -165,6 +165,9 @@ impl Service {
         tokio::spawn(crate::incidents::divergences::follow(shared.clone()));
         tokio::spawn(view::runs::follow_newest(shared.clone()));
         tokio::spawn(end.clone().run_until_cancelled_owned(crate::pools::follow(shared.clone())));
+        tokio::spawn(
+            end.clone().run_until_cancelled_owned(view::trends::follow_large_projects(shared.clone())),
+        );
 
         // The result is `Some` only if the web server ended before the shutdown was noticed.
         let server_result = tokio::select! {

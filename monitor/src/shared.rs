@@ -4,7 +4,7 @@ use crate::access::Gate;
 use crate::config::{Links, MonitorConfig};
 use crate::daemon::AuditFeed;
 use crate::history::{History, HistoryError};
-use crate::http::view::CoordinatorReader;
+use crate::http::view::{CoordinatorReader, KeptTrends};
 use crate::incidents::{IncidentRecord, listing};
 use crate::last_lines::LastLines;
 use crate::metrics::{MetricsError, MonitorMetrics};
@@ -39,6 +39,8 @@ pub struct Shared {
     pub reader: CoordinatorReader,
     /// The last list of the newest runs that a node returned. The overview keeps showing it when no node answers.
     pub newest_runs: RwLock<Option<Arc<RunPage>>>,
+    /// The trends of large projects' tests.
+    pub trends: KeptTrends,
     /// The newest lines of the nodes' logs.
     pub last_lines: LastLines,
     /// Carries out what operators ask for.
@@ -78,6 +80,7 @@ impl Shared {
             end,
             reader,
             newest_runs: RwLock::default(),
+            trends: KeptTrends::default(),
             last_lines: LastLines::default(),
             actions,
             divergences: Default::default(),

@@ -16,8 +16,10 @@ pub(crate) mod report;
 pub(crate) mod runs;
 mod task_list;
 mod workers;
+pub(crate) mod trends;
 
 pub use ask::CoordinatorReader;
+pub use trends::KeptTrends;
 
 use super::{Route, html_page};
 use crate::history;

@@ -62,7 +62,7 @@ impl ProjectQuery {
     }
 
     /// The covered runs, the newest first.
-    fn covered<'a>(&self, runs: &'a [RunRecord]) -> Vec<&'a RunRecord> {
+    pub fn covered<'a>(&self, runs: &'a [RunRecord]) -> Vec<&'a RunRecord> {
         let mut covered = Vec::new();
         let mut tests = 0;
         for run in runs.iter().filter(|run| self.matches_branch(run) && run.state != RunState::Running) {
@@ -90,7 +90,7 @@ impl ProjectQuery {
         }
 
         let limit = SHOWN_TESTS.to_string();
-        Some(format!("/api/tests/trends{}", query(&[("runs", &numbers.join(",")), ("limit", &limit), LOCAL])))
+        Some(format!("/api/tests/trends{}", query(&[("runs", &numbers.join(",")), ("limit", &limit)])))
     }
 
     /// The API path that lists the project's tests in this order, for nodes whose release has no trends.

@@ -6,7 +6,6 @@ use crate::pages::project::{self, ProjectQuery, TestFacts};
 use crate::pages::{PageModel, projects};
 use crate::shared::Shared;
 use api::run::{RunPage, RunRecord};
-use api::trends::TestTrends;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -60,8 +59,9 @@ async fn test_facts(
     wanted: &ProjectQuery,
     runs: &[RunRecord],
 ) -> TestFacts {
-    let Some(path) = wanted.path_of_trends(runs) else { return TestFacts::NoTests };
-    let trends = shared.reader.ask_any::<TestTrends>(model, &path, LIST_BYTES).await;
+    let Some(trends) = super::trends::of_project(shared, model, wanted, runs).await else {
+        return TestFacts::NoTests;
+    };
     if !matches!(trends.outcome, Err(LookupFailure::Unsupported)) {
         return TestFacts::Trends(trends);
     }
