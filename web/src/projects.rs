@@ -76,6 +76,10 @@ pub struct ProjectsPage {
     pub source: Source,
     /// The projects, the one with the newest run first.
     pub rows: Vec<RunGroupRow>,
+    /// The address of the list's first page, unless this is it.
+    pub first: Option<String>,
+    /// The address of the next page, if there is one.
+    pub next: Option<String>,
     /// The text that is shown if there are no rows.
     pub empty: &'static str,
     /// A hint that is shown with `empty`; may be empty.

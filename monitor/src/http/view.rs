@@ -173,8 +173,8 @@ async fn chart_history(
     model: &PageModel,
 ) -> HistoryAnswer {
     let metrics = pages::charts::metrics(subject);
-    let mut query =
-        history::Query::last(metrics, range.seconds(), pages::charts::POINTS, range.end(model.view.at))?;
+    let points = pages::charts::points(subject, model.view.nodes.len());
+    let mut query = history::Query::last(metrics, range.seconds(), points, range.end(model.view.at))?;
     query.node = subject.node().map(str::to_owned);
     query_recorded_time(shared, query).await
 }
@@ -185,7 +185,7 @@ async fn query_recorded_time(shared: &Shared, mut query: history::Query) -> Hist
 
     // If the values fill only a small part of the range, query that part again in finer steps. The loop ends because
     // each query has finer steps than the one before.
-    while let Some(finer) = pages::charts::finer_query(&query, &answer) {
+    while let Some(finer) = pages::charts::finer_query(&query, &answer, points) {
         match shared.history.query(finer.clone()).await {
             Ok(better) if !better.series.is_empty() => answer = better,
             // If the finer query fails or finds nothing, keep the coarser answer.

@@ -37,18 +37,29 @@ pub const POINTS: u64 = 180;
 /// The most lines of one metric. A cluster has seven nodes at most, but a long range also has removed ones.
 const MAX_LINES: usize = 14;
 
+/// The most points of a line on a page about `subject`.
+///
+/// A report and an incident have many charts with a line for each node. With more than three nodes their lines get
+/// fewer points, so that the page does not grow.
+pub fn points(subject: Subject<'_>, node_count: usize) -> u64 {
+    match subject {
+        Subject::Incident | Subject::Report => POINTS * 3 / node_count.clamp(3, MAX_LINES) as u64,
+        _ => POINTS,
+    }
+}
+
 /// If the values in `answer` cover at most half of the queried time, returns a query for just that part, in finer
 /// steps.
 ///
 /// With the step size of a 24-hour range, the first two minutes of a new cluster would be a single point.
-pub fn finer_query(query: &Query, answer: &Answer) -> Option<Query> {
+pub fn finer_query(query: &Query, answer: &Answer, points: u64) -> Option<Query> {
     let times = Columns::of(answer).times;
     let from = *times.first()?;
     let end_of_last_step = *times.last()? + SignedDuration::from_secs(answer.step_seconds as i64);
     let to = end_of_last_step.min(query.to);
 
     let recorded_seconds = seconds_between(from, to);
-    let step_seconds = fitting_step(recorded_seconds.ceil() as u64, POINTS);
+    let step_seconds = fitting_step(recorded_seconds.ceil() as u64, points);
     if 2.0 * recorded_seconds > seconds_between(query.from, query.to) || step_seconds >= query.step_seconds {
         return None;
     }

@@ -299,8 +299,20 @@ pub(super) fn story(model: &PageModel, report: &IncidentReport) -> Story {
         timeline: report.timeline.iter().map(|entry| timeline_row(entry, record.started_at)).collect(),
         told: who_was_told(record),
         truncated: report.truncated,
-        evidence: record.evidence.clone(),
+        evidence: first_evidence(record),
     }
+}
+
+/// The record's first lines of evidence. An incident about a fleet may have a line for each worker.
+fn first_evidence(record: &IncidentRecord) -> Vec<String> {
+    const SHOWN_LINES: usize = 20;
+
+    let mut lines = Vec::from_iter(record.evidence.iter().take(SHOWN_LINES).cloned());
+    let left_out = record.evidence.len() - lines.len();
+    if left_out > 0 {
+        lines.push(format!("And {} more, which the postmortem draft lists", grouped(left_out as u64)));
+    }
+    lines
 }
 
 pub fn page(

@@ -25,6 +25,11 @@ pub const LEVELS: [&str; 5] = ["ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 pub const DEFAULT_LEVEL: &str = "INFO";
 /// The most lines of a downloaded file.
 pub const FILE_LINES: usize = 20_000;
+/// The most HTML that the lines of the Logs page take.
+const PAGE_BYTES: usize = 270_000;
+/// The HTML around the texts of a line, and around those of each of its fields.
+const ROW_MARKUP_BYTES: usize = 300;
+const FIELD_MARKUP_BYTES: usize = 50;
 /// The most fields that are shown per line.
 const SHOWN_FIELDS: usize = 24;
 /// The lines of some libraries name their module and source file in fields with this prefix.
@@ -143,14 +148,15 @@ pub fn text_file(wanted: &LogQuery, sources: &[NodeLines]) -> String {
 }
 
 pub fn logs_page(model: &PageModel, wanted: &LogQuery, sources: &[NodeLines]) -> LogsPage {
-    let mut lines = matching(wanted, sources);
-    let matching_count = lines.len();
-    lines.truncate(wanted.limit);
+    let lines = matching(wanted, sources);
+    let newest = lines.iter().take(wanted.limit).map(|(node, line)| row(model, node, line));
+    let rows = rows_within(newest, PAGE_BYTES);
 
-    let source = Source {
-        text: source_text(wanted, sources, lines.len(), matching_count),
-        missing: missing_lines(model, sources),
-    };
+    let mut text = source_text(wanted, sources, rows.len(), lines.len());
+    if rows.len() < lines.len().min(wanted.limit) {
+        text += " No more fit on a page, but the download has more.";
+    }
+    let source = Source { text, missing: missing_lines(model, sources) };
     let logs = Logs {
         levels: LEVELS.map(|level| entry(level, &wanted.level)).into(),
         nodes: nodes(model, wanted),
@@ -163,7 +169,7 @@ pub fn logs_page(model: &PageModel, wanted: &LogQuery, sources: &[NodeLines]) ->
         // The default values keep `follow` and `limit` out of the file's address.
         download: LogQuery { follow: true, limit: DEFAULT_LIMIT, ..wanted.clone() }.href("/logs.txt"),
         source,
-        rows: lines.into_iter().map(|(node, line)| row(model, node, line)).collect(),
+        rows,
         empty: text_without_lines(wanted, sources),
     };
 
@@ -173,6 +179,19 @@ pub fn logs_page(model: &PageModel, wanted: &LogQuery, sources: &[NodeLines]) ->
         frame.refresh_seconds = None;
     }
     LogsPage { frame, logs }
+}
+
+/// The first rows, as far as they take about `most_bytes` of HTML.
+pub(super) fn rows_within(rows: impl Iterator<Item = LogRow>, most_bytes: usize) -> Vec<LogRow> {
+    let mut bytes = 0;
+    let fits = |row: &LogRow| {
+        bytes += ROW_MARKUP_BYTES + row.key.len() + row.node.len() + row.href.len() + row.message.len();
+        for (name, value, href) in &row.fields {
+            bytes += FIELD_MARKUP_BYTES + name.len() + value.len() + href.len();
+        }
+        bytes <= most_bytes
+    };
+    rows.take_while(fits).collect()
 }
 
 /// Says how many of the matching lines are shown, and where they come from.

@@ -14,6 +14,8 @@ use web::projects::{OutcomeStrip, ProjectsPage, RunGroupRow};
 
 /// The API path for the runs from which the list of projects is made. The limit is the largest that a node allows.
 pub const RUNS_PATH: &str = "/api/runs?limit=1000&consistency=local";
+/// Projects on one page of the list.
+const PAGE_ROWS: usize = 100;
 /// The most runs that a strip of outcomes shows.
 pub(super) const STRIP_RUNS: usize = 30;
 /// How often the project pages reload. They change slowly and cost more than other lists.
@@ -83,9 +85,15 @@ fn strip(model: &PageModel, runs: &[&RunRecord]) -> OutcomeStrip {
     OutcomeStrip { label: format!("{failed} of {} failed", counted(runs.len() as u64, "run")), outcomes }
 }
 
-pub fn projects_page(model: &PageModel, asked: &ClusterLookup<RunPage>) -> ProjectsPage {
+/// One page of the list, which leaves out the first `skipped` projects.
+pub fn projects_page(model: &PageModel, asked: &ClusterLookup<RunPage>, skipped: usize) -> ProjectsPage {
     let runs: &[RunRecord] = asked.value().map_or(&[], |page| &page.runs);
-    let rows: Vec<RunGroupRow> = by_project(runs)
+    let projects = by_project(runs);
+
+    // The list may have become shorter since the link to this page was made.
+    let skipped = if skipped < projects.len() { skipped } else { 0 };
+    let end = projects.len().min(skipped + PAGE_ROWS);
+    let rows: Vec<RunGroupRow> = projects[skipped..end]
         .iter()
         .map(|(project, runs)| group_row(model, project, Some(project_href(project, "")), runs))
         .collect();
@@ -104,6 +112,8 @@ pub fn projects_page(model: &PageModel, asked: &ClusterLookup<RunPage>) -> Proje
         coverage,
         source: asked.source_notice(model),
         rows,
+        first: (skipped > 0).then(|| "/projects".to_owned()),
+        next: (end < projects.len()).then(|| format!("/projects?after={end}")),
         empty: if is_answered { "No projects yet" } else { NO_LIST },
         empty_hint: if is_answered { START_A_RUN } else { "" },
     }

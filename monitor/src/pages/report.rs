@@ -22,9 +22,13 @@ use web::incidents::{Day, ReportControls, ReportPage, Story, TimelineRow};
 use web::pages::{Frame, NavSection};
 
 /// The page has few stories, because each costs two queries. The remaining incidents link to their own pages.
-pub const PAGE_LIMITS: PeriodLimits = PeriodLimits { stories: 5, rows: 200 };
+pub const PAGE_LIMITS: PeriodLimits = PeriodLimits { stories: 5, rows: 40 };
 pub const FILE_LIMITS: PeriodLimits = PeriodLimits { stories: 200, rows: MAX_ENTRIES };
 
+/// Of a story's timeline, the page shows this many entries from each end. The file has them all.
+const TIMELINE_END_ENTRIES: usize = 10;
+/// The most HTML that the log lines take on the page.
+const PAGE_LOG_BYTES: usize = 30_000;
 /// The incidents that are listed above the charts. The others are folded away.
 const FIRST_INCIDENTS: usize = 8;
 /// If the records begin within this time after the start of the range, the report treats the range as fully recorded.
@@ -45,8 +49,22 @@ pub struct Sources {
     pub failure: Option<String>,
 }
 
-/// The report as a page of the monitor.
+/// The report as a page of the monitor. It links to the incidents' pages and to the logs, so it shortens both.
 pub fn page(model: &PageModel, sources: &Sources) -> ReportPage {
+    let mut page = whole_report(model, sources);
+    page.logs = logs::rows_within(page.logs.into_iter(), PAGE_LOG_BYTES);
+
+    for (_, story) in &mut page.stories {
+        let entries = story.timeline.len();
+        if entries > 2 * TIMELINE_END_ENTRIES {
+            story.timeline.drain(TIMELINE_END_ENTRIES..entries - TIMELINE_END_ENTRIES);
+            story.truncated = true;
+        }
+    }
+    page
+}
+
+fn whole_report(model: &PageModel, sources: &Sources) -> ReportPage {
     let Sources { range, limits, period, .. } = sources;
     let now = model.view.at;
     let start = range.start(now);
@@ -272,7 +290,7 @@ fn make_self_contained(frame: &mut Frame) {
 /// The report as a file that needs neither the monitor nor a script.
 pub fn file(model: &PageModel, sources: &Sources) -> askama::Result<String> {
     let current_state = Some((findings::current(model), table::nodes(model)));
-    let mut page = ReportPage { controls: None, now: current_state, ..page(model, sources) };
+    let mut page = ReportPage { controls: None, now: current_state, ..whole_report(model, sources) };
     make_self_contained(&mut page.frame);
     // Disable the links to the monitor's pages. Quotation marks in text are escaped, so only real links match.
     Ok(page.render()?.replace(" href=\"/", " data-path=\"/"))

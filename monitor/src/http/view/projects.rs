@@ -12,14 +12,24 @@ use axum::response::Response;
 use std::sync::Arc;
 use triage::evidence::report::shorten;
 
+/// The page of the list of projects.
+#[derive(Debug, Default, serde::Deserialize)]
+#[serde(default)]
+pub(super) struct ListAddress {
+    /// How many projects the earlier pages have.
+    after: String,
+}
+
 pub(super) async fn projects_page(
     State(shared): State<Arc<Shared>>,
     Query(wanted): Query<ProjectQuery>,
+    Query(list): Query<ListAddress>,
 ) -> Response {
     let model = or_answer!(last_round(&shared));
     if wanted.name.is_empty() {
         let lookup = shared.reader.ask_any(&model, projects::RUNS_PATH, TASK_BYTES).await;
-        return page(StatusCode::OK, &projects::projects_page(&model, &lookup));
+        let skipped = list.after.parse().unwrap_or(0);
+        return page(StatusCode::OK, &projects::projects_page(&model, &lookup, skipped));
     }
 
     let name = shorten(&wanted.name, 120);

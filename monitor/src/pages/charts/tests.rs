@@ -84,12 +84,12 @@ fn a_long_range_with_few_values_is_asked_again_in_finer_steps() {
         ..answer(vec![series(&metric::PENDING, None, points)])
     };
 
-    let finer = finer_query(&day, &answered(&day, &[(0, 1.0)])).unwrap();
+    let finer = finer_query(&day, &answered(&day, &[(0, 1.0)]), POINTS).unwrap();
 
     assert_eq!((finer.from, finer.to, finer.step_seconds), (at(0), at(120), 1));
-    assert_eq!(finer_query(&finer, &answered(&finer, &[(110, 1.0)])), None);
-    assert_eq!(finer_query(&day, &answered(&day, &[(-80_400, 1.0), (0, 1.0)])), None);
-    assert_eq!(finer_query(&day, &answered(&day, &[])), None);
+    assert_eq!(finer_query(&finer, &answered(&finer, &[(110, 1.0)]), POINTS), None);
+    assert_eq!(finer_query(&day, &answered(&day, &[(-80_400, 1.0), (0, 1.0)]), POINTS), None);
+    assert_eq!(finer_query(&day, &answered(&day, &[]), POINTS), None);
 }
 
 #[test]

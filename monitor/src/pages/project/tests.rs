@@ -127,9 +127,25 @@ fn names_of_projects_branches_and_tests_stay_text() {
         assert_harmless(&page_of(&wanted, runs.clone(), &trends(HOSTILE, json!({}))).render().unwrap());
     }
 
-    let list = projects_page(&seen(), &answered(RunPage { runs, next: None }));
+    let list = projects_page(&seen(), &answered(RunPage { runs, next: None }), 0);
     assert_harmless(&list.render().unwrap());
     let [project] = &list.rows[..] else { panic!("{:?}", list.rows) };
     let address: axum::http::Uri = project.href.as_ref().unwrap().parse().unwrap();
     assert_eq!(axum::extract::Query::<ProjectQuery>::try_from_uri(&address).unwrap().name, HOSTILE);
+}
+
+#[test]
+fn many_projects_are_listed_in_pages() {
+    let mut runs = runs(150, 10);
+    for run in &mut runs {
+        run.spec.project = Some(format!("project-{}", run.run));
+    }
+    let lookup = answered(RunPage { runs, next: None });
+
+    let first = projects_page(&seen(), &lookup, 0);
+    let second = projects_page(&seen(), &lookup, 100);
+
+    assert_eq!((first.rows.len(), first.next.as_deref()), (100, Some("/projects?after=100")));
+    assert_eq!((second.rows[0].name.as_str(), second.next.as_deref()), ("project-50", None));
+    assert_eq!(projects_page(&seen(), &lookup, usize::MAX).rows.len(), 100);
 }
