@@ -11,8 +11,8 @@ const MAX_LISTED: usize = 1_000;
 /// Write everything that happened in a range of time as one self-contained HTML file.
 ///
 /// The file has the availability, each incident with its timeline, charts, the operators' actions, events, and the
-/// warnings and errors of the nodes and the recovery daemon. `--json` prints the file's name and the range's newest
-/// 1,000 incidents; `truncated` says whether there may be more.
+/// warnings and errors of the nodes and the recovery daemon. `--json` prints the file's name, the `availability` with its
+/// target, and the range's newest 1,000 incidents; `truncated` says whether there may be more.
 #[derive(Debug, clap::Args)]
 pub struct ReportCommand {
     #[command(flatten)]
@@ -42,7 +42,7 @@ impl ReportCommand {
         write_report(&path, &html)?;
 
         if self.monitor.json {
-            print_incidents(&self.monitor, &range, &path).await?;
+            print_summary(&self.monitor, &range, &path).await?;
         } else {
             print::out(&format!("the report is in {}", path.display()));
         }
@@ -68,8 +68,8 @@ fn write_report(path: &Path, html: &str) -> Result<(), CliError> {
     written.map_err(|source| CliError::Io { what: format!("writing {}", path.display()), source })
 }
 
-/// Prints the document of `--json`: the incidents in the range, and the name of the report's file.
-async fn print_incidents(
+/// Prints the document of `--json`: the availability and the incidents in the range, and the name of the report's file.
+async fn print_summary(
     monitor: &MonitorArgs,
     range: &[(&str, String)],
     report_path: &Path,
@@ -78,9 +78,19 @@ async fn print_incidents(
     query.push(("limit", MAX_LISTED.to_string()));
     let mut answer = monitor.get_json(&["api", "history", "incidents"], &query).await?;
 
+    // The monitor of an earlier release lacks this route. The rest of the document is still worth printing.
+    let availability = match monitor.get_json(&["api", "history", "availability"], range).await {
+        Ok(availability) => availability,
+        Err(error) => {
+            print::say(&format!("the availability is only in the file: {error}"));
+            serde_json::Value::Null
+        }
+    };
+
     let is_truncated = answer["incidents"].as_array().is_some_and(|incidents| incidents.len() >= MAX_LISTED);
     if let Some(fields) = answer.as_object_mut() {
         fields.insert("file".into(), report_path.display().to_string().into());
+        fields.insert("availability".into(), availability);
         fields.insert("truncated".into(), is_truncated.into());
     }
     print::json(&answer);

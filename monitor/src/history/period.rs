@@ -125,7 +125,29 @@ fn monitor_lines(connection: &Connection, filter: &LineFilter) -> Result<Vec<Nod
     Ok(events.into_iter().rev().enumerate().filter_map(line).collect())
 }
 
+/// The newest spans of the service's states between two times, the oldest first.
+fn service_spans(
+    connection: &Connection,
+    from: Timestamp,
+    to: Timestamp,
+) -> Result<Vec<ServiceSpan>, HistoryError> {
+    let rows = format!("service WHERE to_ms > ? AND from_ms < ? ORDER BY from_ms DESC LIMIT {MAX_SPANS}");
+    let mut spans: Vec<ServiceSpan> =
+        values(connection, &rows, [from.as_millisecond(), to.as_millisecond()])?;
+    spans.reverse();
+    Ok(spans)
+}
+
 impl History {
+    /// The spans in which the service had one state between two times, the oldest first.
+    pub async fn service_spans(
+        &self,
+        from: Timestamp,
+        to: Timestamp,
+    ) -> Result<Vec<ServiceSpan>, HistoryError> {
+        self.with_reader(QUERY_TIMEOUT, move |connection| service_spans(connection, from, to)).await
+    }
+
     /// Stored log lines, in no order. The caller must filter them by `filter.text` again: the search also matches
     /// parts of the JSON that no page shows, and it is not applied to the monitor's own lines.
     pub async fn log_lines(&self, filter: LineFilter) -> Result<Vec<NodeLine>, HistoryError> {
@@ -191,12 +213,6 @@ impl History {
             let stories =
                 records.iter().take(limits.stories).map(story).collect::<Result<_, HistoryError>>()?;
 
-            let rows =
-                format!("service WHERE to_ms > ? AND from_ms < ? ORDER BY from_ms DESC LIMIT {MAX_SPANS}");
-            let mut spans: Vec<ServiceSpan> =
-                values(connection, &rows, [from.as_millisecond(), to.as_millisecond()])?;
-            spans.reverse();
-
             let warnings_and_errors = LineFilter {
                 from,
                 to,
@@ -209,7 +225,7 @@ impl History {
             Ok(Period {
                 records,
                 stories,
-                spans,
+                spans: service_spans(connection, from, to)?,
                 events,
                 lines: stored_lines(connection, &warnings_and_errors)?,
             })

@@ -1,9 +1,10 @@
 //! The routes under `/api/history`: the recorded values of metrics, the list of those metrics, the events, findings,
-//! incidents and actions of a period, and exports as Parquet files.
+//! incidents, actions and availability of a period, and exports as Parquet files.
 
 use super::Route;
 use crate::history::pools::{self, Need, PoolUse};
 use crate::history::{Export, HistoryError, HistoryParams, MAX_ENTRIES, Query, metric, query};
+use crate::incidents::availability::TARGET_PERCENT;
 use crate::shared::Shared;
 use api::{ErrorCode, Problem};
 use axum::Json;
@@ -49,6 +50,14 @@ pub(super) fn routes() -> Vec<Route> {
             "What operators and daemons have done.",
             actions,
         )),
+        Route::get(
+            "/api/history/availability",
+            "For how much of a period tasks were accepted.",
+            availability,
+        )
+        .query::<PeriodQuery>()
+        .answers(200, "The `percent`, its target, and the `seconds` in each state.", Content::AnyJson)
+        .refuses(REFUSALS),
         Route::get("/api/history/export", "The records of a period as a file.", export)
             .query::<ExportQuery>()
             .answers(200, "A Parquet file.", Content::Other("application/vnd.apache.parquet"))
@@ -235,6 +244,47 @@ where
         Ok(found) => Json(serde_json::json!({ "from": from, "to": to, key: found })).into_response(),
         Err(error) => error_response(&error),
     }
+}
+
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+struct PeriodQuery {
+    from: Option<String>,
+    to: Option<String>,
+}
+
+/// The availability of a period, as the report shows it.
+async fn availability(
+    State(shared): State<Arc<Shared>>,
+    params: Result<UrlQuery<PeriodQuery>, QueryRejection>,
+) -> Response {
+    let params = match params {
+        Ok(UrlQuery(params)) => params,
+        Err(rejection) => return invalid_request(rejection.body_text()),
+    };
+    let now = Timestamp::now();
+    let (from, to) = match query::span(params.from.as_deref(), params.to.as_deref(), now) {
+        Ok(span) => span,
+        Err(why) => return invalid_request(why),
+    };
+    let stored = match shared.history.service_spans(from, to).await {
+        Ok(stored) => stored,
+        Err(error) => return error_response(&error),
+    };
+
+    // The future does not count as time that was not observed.
+    let end = to.min(now).max(from);
+    let in_memory = shared.latest_model().map(|model| model.availability.clone()).unwrap_or_default();
+    let spent = in_memory.with_older(&stored).seconds(from, end);
+    Json(serde_json::json!({
+        "from": from,
+        "to": to,
+        "percent": spent.available_percent(),
+        "target_percent": TARGET_PERCENT,
+        "meets_target": spent.meets_target(),
+        "seconds": spent,
+    }))
+    .into_response()
 }
 
 #[derive(Debug, Deserialize, utoipa::IntoParams)]

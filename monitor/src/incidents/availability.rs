@@ -14,6 +14,17 @@ pub const DAY: SignedDuration = SignedDuration::from_hours(24);
 /// A round that comes more than this long after it was due is late. The monitor counts as stalled before such a round.
 pub(crate) const LATE: SignedDuration = SignedDuration::from_secs(4);
 
+/// The objective for the share of submissions that succeed, as in `alerts/rules/slo.yml`.
+pub const TARGET_PERCENT: f64 = 99.9;
+/// The time over which the objective is to be met.
+pub const TARGET_DAYS: u32 = 30;
+
+/// How long the cluster may accept no tasks within [`TARGET_DAYS`].
+pub fn allowed_downtime_seconds() -> f64 {
+    let seconds = f64::from(TARGET_DAYS) * DAY.as_secs_f64();
+    (seconds * (100.0 - TARGET_PERCENT) / 100.0).round()
+}
+
 /// The longest pause of writes that can go unnoticed. A pause is seen only if it has already lasted [`OUTAGE_MS`]
 /// when a round takes place.
 pub fn resolution_seconds(interval_seconds: f64) -> f64 {
@@ -40,6 +51,21 @@ pub struct ServiceSeconds {
     pub unknown: f64,
 }
 
+impl ServiceSeconds {
+    /// The share of the observed time in which tasks were accepted. Maintenance is left out. `None` if nothing was
+    /// observed.
+    pub fn available_percent(&self) -> Option<f64> {
+        let observed = self.serving + self.not_serving;
+        // Round down to two decimals, so that a short outage never shows as 100 %.
+        (observed > 0.0).then(|| (self.serving / observed * 1e4).floor() / 1e2)
+    }
+
+    /// Whether the availability reaches [`TARGET_PERCENT`]. `None` if nothing was observed.
+    pub fn meets_target(&self) -> Option<bool> {
+        self.available_percent().map(|percent| percent >= TARGET_PERCENT)
+    }
+}
+
 /// The spans, the oldest first.
 #[derive(Debug, Clone, Default)]
 pub struct Availability {
@@ -52,6 +78,14 @@ impl Availability {
     /// Restores the spans that were read back from history.
     pub(crate) fn from_spans(spans: Vec<ServiceSpan>) -> Self {
         Availability { spans, is_watching: false }
+    }
+
+    /// These spans, preceded by the older ones among `stored`. The history lags some seconds behind memory, so it counts
+    /// only for the time before the spans in memory.
+    pub(crate) fn with_older(&self, stored: &[ServiceSpan]) -> Availability {
+        let older =
+            stored.iter().filter(|span| self.spans.first().is_none_or(|first| span.from < first.from));
+        Availability::from_spans(older.chain(&self.spans).copied().collect())
     }
 
     pub(crate) fn spans(&self) -> &[ServiceSpan] {
@@ -182,4 +216,29 @@ fn failing_for(view: &ClusterView) -> SignedDuration {
     let service = view.acting_leader().and_then(|(node, _)| node.service.as_ref());
     let failing_ms = service.map_or(0, |service| service.failing_ms.max(service.commit_wait_ms));
     SignedDuration::from_millis(failing_ms.min(60_000) as i64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_target_is_that_of_the_alert_rules() {
+        let rules = include_str!("../../../alerts/rules/slo.yml");
+        let objective = format!("Over {TARGET_DAYS} days, {TARGET_PERCENT} % of the submissions");
+        assert!(rules.contains(&objective));
+    }
+
+    #[test]
+    fn exactly_the_allowed_downtime_meets_the_target() {
+        let month = |not_serving: f64| ServiceSeconds {
+            serving: 30.0 * 86_400.0 - not_serving,
+            not_serving,
+            ..ServiceSeconds::default()
+        };
+
+        assert_eq!(month(allowed_downtime_seconds()).meets_target(), Some(true));
+        assert_eq!(month(allowed_downtime_seconds() + 1.0).meets_target(), Some(false));
+        assert_eq!(ServiceSeconds::default().meets_target(), None);
+    }
 }

@@ -243,15 +243,9 @@ pub(super) fn summary(model: &PageModel, start: Timestamp, end: Timestamp, rows:
     let resolution = seconds(resolution_seconds(model.interval.as_secs_f64()));
     facts.extend(is_unsure.then(|| format!("outages shorter than {resolution} can't be measured")));
 
-    let observed_seconds = spent.serving + spent.not_serving;
-    let available = if observed_seconds > 0.0 {
-        // Round down to two decimals, so that a short outage never shows as 100 %.
-        let percent = (spent.serving / observed_seconds * 1e4).floor() / 1e2;
-        let about = if is_unsure { "about " } else { "" };
-        Some((format!("{about}{percent} %"), seconds(observed_seconds)))
-    } else {
-        None
-    };
+    let observed = seconds(spent.serving + spent.not_serving);
+    let about = if is_unsure { "about " } else { "" };
+    let available = spent.available_percent().map(|percent| (format!("{about}{percent} %"), observed));
 
     Day {
         available,

@@ -9,7 +9,9 @@ use super::format::{grouped, moment};
 use super::{HistoryAnswer, PageModel, Range, Subject, charts, findings, incident, incidents, logs, table};
 use crate::change_log::ChangeLog;
 use crate::history::{MAX_ENTRIES, PastEvent, Period, PeriodLimits};
-use crate::incidents::availability::{Availability, resolution_seconds};
+use crate::incidents::availability::{
+    TARGET_DAYS, TARGET_PERCENT, allowed_downtime_seconds, resolution_seconds,
+};
 use crate::incidents::{IncidentOutcome, TimelineEntry};
 use askama::Template;
 use jiff::Timestamp;
@@ -140,12 +142,6 @@ fn stories(model: &PageModel, period: &Period) -> Vec<(String, Story)> {
 fn model_of_period(model: &PageModel, sources: &Sources) -> PageModel {
     let period = &sources.period;
 
-    // The stored availability lags some seconds behind memory. So use stored spans only for the time before those in
-    // memory.
-    let in_memory = model.availability.spans();
-    let older =
-        period.spans.iter().filter(|span| in_memory.first().is_none_or(|first| span.from < first.from));
-
     let mut cluster_history = model.cluster_history.clone();
     cluster_history.changes = ChangeLog::default();
     cluster_history.changes.add_stored(changes_of(model, sources));
@@ -153,7 +149,7 @@ fn model_of_period(model: &PageModel, sources: &Sources) -> PageModel {
     PageModel {
         cluster_history,
         records: period.records.iter().cloned().map(Arc::new).collect(),
-        availability: Availability::from_spans(older.chain(in_memory).copied().collect()),
+        availability: model.availability.with_older(&period.spans),
         ..model.clone()
     }
 }
@@ -194,15 +190,29 @@ fn service_figures(model: &PageModel, summary: &Day, start: Timestamp, end: Time
     let mut figures = Vec::new();
 
     if let Some((share, observed)) = &summary.available {
-        figures.push(KeyFigure::new("Available", share).note(format!("of {observed} observed")));
+        let is_on_target = spent.meets_target() == Some(true);
+        let standing = if is_on_target { "meets" } else { "misses" };
+        figures.push(
+            KeyFigure::new("Available", share)
+                .note(format!("of {observed} observed, which {standing} the target of {TARGET_PERCENT} %"))
+                .tone(if is_on_target { Tone::Good } else { Tone::Bad }),
+        );
 
-        let resolution = incidents::seconds(resolution_seconds(model.interval.as_secs_f64()));
-        let without_writes = if spent.not_serving > 0.0 {
-            KeyFigure::new("Write downtime", incidents::seconds(spent.not_serving.max(1.0))).tone(Tone::Bad)
+        // Downtime is red only beside a missed target.
+        let downtime = if spent.not_serving > 0.0 {
+            incidents::seconds(spent.not_serving.max(1.0))
         } else {
-            KeyFigure::new("Write downtime", "none seen")
+            "none seen".to_owned()
         };
-        figures.push(without_writes.note(format!("pauses under {resolution} are not measured")));
+        let allowed = incidents::seconds(allowed_downtime_seconds());
+        let resolution = incidents::seconds(resolution_seconds(model.interval.as_secs_f64()));
+        figures.push(
+            KeyFigure::new("Write downtime", downtime)
+                .note(format!(
+                    "the target allows {allowed} in {TARGET_DAYS} days; pauses under {resolution} are not measured"
+                ))
+                .tone(if is_on_target { Tone::Idle } else { Tone::Bad }),
+        );
     }
 
     // These two figures are left out if they round to zero seconds.
@@ -308,7 +318,7 @@ pub fn of_nothing(interval: Duration) -> askama::Result<String> {
 mod tests {
     use super::*;
     use crate::incidents::IncidentRecord;
-    use crate::incidents::availability::ServiceSpan;
+    use crate::incidents::availability::{Availability, ServiceSpan};
     use crate::pages::charts::tests::{answer, at, seen_at};
     use triage::evidence::cluster_view::ServiceState;
     use triage::{Cause, Finding};
@@ -340,6 +350,7 @@ mod tests {
             Vec::from_iter(figures),
             ["Available: 100 %", "Write downtime: none seen", "Incidents: 0"]
         );
+        assert!(report.figures[0].note.ends_with("meets the target of 99.9 %"));
         assert_eq!(report.notes, ["In this range, the monitor's records begin at 12:00:00 UTC."]);
         assert!(report.summary.slots.iter().all(|slot| slot.height == 20));
     }
