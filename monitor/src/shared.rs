@@ -13,7 +13,7 @@ use crate::stream::Hub;
 use api::run::RunPage;
 use jiff::Timestamp;
 use parking_lot::RwLock;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -51,6 +51,7 @@ pub struct Shared {
     pub unrecorded_pools: parking_lot::Mutex<Option<api::pool::Pools>>,
     /// The addresses of the daemons and of the metrics endpoints. `None` until the daemons were first asked.
     pub directory: RwLock<Option<crate::directory::Directory>>,
+    manual_index: OnceLock<web::manual::Index>,
     /// The result of the latest round.
     latest_model: RwLock<Option<Arc<PageModel>>>,
     /// When the latest round ended, or when the monitor started if none has.
@@ -86,10 +87,16 @@ impl Shared {
             divergences: Default::default(),
             unrecorded_pools: Default::default(),
             directory: RwLock::default(),
+            manual_index: OnceLock::new(),
             latest_model: RwLock::default(),
             last_round_at: RwLock::new(Instant::now()),
             audit: RwLock::default(),
         }))
+    }
+
+    /// The manual, prepared for searching. The first search prepares it.
+    pub fn manual_index(&self) -> &web::manual::Index {
+        self.manual_index.get_or_init(|| web::manual::Index::of(&self.manual))
     }
 
     /// The result of the latest round. `None` until the first round has ended.

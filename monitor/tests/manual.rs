@@ -89,3 +89,15 @@ fn no_page_has_an_inline_style_or_a_heading_with_an_id_of_the_frame() {
         }
     }
 }
+
+#[test]
+fn a_search_links_to_sections_that_exist() {
+    let pages = pages();
+
+    let hits = web::manual::Index::of(&MANUAL).search("node", usize::MAX);
+
+    assert!(hits.len() > 100, "{hits:?}");
+    for hit in hits {
+        assert!(exists(&pages, &hit.href), "{hit:?}");
+    }
+}

@@ -309,8 +309,10 @@ pub struct FindPage {
     pub tests: Vec<TestRow>,
     /// How many matching tests are not shown.
     pub more_tests: u64,
+    /// The matching sections of the manual, the best first.
+    pub manual: Vec<crate::manual::Hit>,
     /// Where the list of tests came from.
     pub source: Source,
-    /// The text shown if nothing was found.
+    /// The text shown if nothing was found, except perhaps in the manual.
     pub empty: String,
 }

@@ -1,4 +1,5 @@
-//! PURE. The results of the search box at the top of each page: nodes, projects, incidents, tasks, runs and tests.
+//! PURE. The results of the search box at the top of each page: nodes, projects, incidents, tasks, runs, tests, and
+//! sections of the manual.
 
 use super::cluster_lookup::ClusterLookup;
 use super::format::{LOCAL, query};
@@ -19,6 +20,8 @@ const SHOWN_TESTS: &str = "50";
 const SHOWN_RUNS: &str = "10";
 /// The most nodes, and the most projects, that a page names.
 const SHOWN_NAMES: usize = 20;
+/// The most sections of the manual that a page shows.
+pub const SHOWN_SECTIONS: usize = 8;
 
 /// The coordinator's API path that searches for tests.
 pub fn path_of_tests(text: &str) -> String {
@@ -55,6 +58,7 @@ pub struct SearchResults {
     /// The task whose id is the text.
     pub task: Option<TaskRecord>,
     pub incidents: Vec<crate::incidents::IncidentRecord>,
+    pub manual: Vec<web::manual::Hit>,
 }
 
 /// The page of search results. `found` is `None` if nothing was searched for.
@@ -70,6 +74,7 @@ pub fn find_page(model: &PageModel, text: &str, found: Option<&SearchResults>) -
         runs: vec![],
         tests: vec![],
         more_tests: 0,
+        manual: vec![],
         source: Default::default(),
         empty: String::new(),
     };
@@ -104,11 +109,17 @@ pub fn find_page(model: &PageModel, text: &str, found: Option<&SearchResults>) -
         page.tests = test_rows(&Context { model, covers_several_runs: true }, &tests.tests);
     }
 
+    // Whoever types a whole name or number wants that thing, and not the manual's examples that happen to have it.
+    let is_whole_name = page.things.iter().any(|(_kind, name, _href)| name == text);
+    if !is_whole_name && found.run.is_none() {
+        page.manual.clone_from(&found.manual);
+    }
+
     page.source = found.tests.source_notice(model);
     let is_empty =
         page.things.is_empty() && page.incidents.is_empty() && page.runs.is_empty() && page.tests.is_empty();
     page.empty = match &found.tests.outcome {
-        Err(_) if is_empty => "Only nodes and incidents could be searched".into(),
+        Err(_) if is_empty => "Only nodes, incidents and the manual could be searched".into(),
         _ if is_empty => "No incident, project, test, run, task or node has that in its name".into(),
         _ => String::new(),
     };
@@ -117,7 +128,7 @@ pub fn find_page(model: &PageModel, text: &str, found: Option<&SearchResults>) -
 
 /// The address of the only result, if the search was complete and found exactly one.
 pub fn only_hit(page: &FindPage) -> Option<&str> {
-    if !page.source.missing.is_empty() || page.more_tests > 0 {
+    if !page.source.missing.is_empty() || page.more_tests > 0 || !page.manual.is_empty() {
         return None;
     }
     let things = page.things.iter().map(|(_kind, _name, href)| href.as_str());

@@ -9,6 +9,9 @@ use askama::filters::Escaper;
 use pulldown_cmark::{Alignment, CodeBlockKind, Event, HeadingLevel, LinkType, Options, Parser, Tag, TagEnd};
 use std::collections::BTreeSet;
 
+/// The extensions of Markdown that the manual uses.
+pub(super) const OPTIONS: Options = Options::ENABLE_TABLES.union(Options::ENABLE_STRIKETHROUGH);
+
 /// Renders the Markdown `text` of the page `name`. The first top-level heading becomes the title.
 pub(super) fn render(name: &str, text: &str) -> Article {
     let mut title = None;
@@ -17,7 +20,7 @@ pub(super) fn render(name: &str, text: &str) -> Article {
     let mut heading_depth = 0;
     let mut output = Vec::new();
 
-    let mut events = Parser::new_ext(text, Options::ENABLE_TABLES | Options::ENABLE_STRIKETHROUGH);
+    let mut events = Parser::new_ext(text, OPTIONS);
     while let Some(event) = events.next() {
         match event {
             Event::Start(Tag::Heading { level, .. }) => {
@@ -88,7 +91,7 @@ pub(super) fn address(link: &str) -> String {
 }
 
 /// Takes the events up to `end`, and returns their text.
-fn text_until<'a>(events: &mut impl Iterator<Item = Event<'a>>, end: TagEnd) -> String {
+pub(super) fn text_until<'a>(events: &mut impl Iterator<Item = Event<'a>>, end: TagEnd) -> String {
     let mut text = String::new();
     for event in events {
         match event {
@@ -103,7 +106,7 @@ fn text_until<'a>(events: &mut impl Iterator<Item = Event<'a>>, end: TagEnd) -> 
 /// Returns an id for a heading that is not yet in `used`, and adds it there.
 ///
 /// The ids are those that GitHub and mdBook make, because the manual's links are written for them.
-fn reserve_id(heading: &str, used: &mut BTreeSet<String>) -> String {
+pub(super) fn reserve_id(heading: &str, used: &mut BTreeSet<String>) -> String {
     let kept: String = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect();
     let plain = kept.to_lowercase().replace(' ', "-");
 

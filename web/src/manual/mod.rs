@@ -5,6 +5,9 @@
 //! Invariant: only our own Markdown is rendered here. It may contain HTML, so a user's text must never get in.
 
 mod markdown;
+mod search;
+
+pub use search::{Hit, Index};
 
 use crate::pages::Frame;
 use askama::Template;

@@ -37,7 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
         html_page("/runs", "The runs.", runs_page),
         html_page("/runs/{run}", "One run.", run_page),
         html_page("/runs/{run}/test", "One test of a run.", test_page),
-        html_page("/find", "Finds a project, a run, a task or a test.", find_page),
+        html_page("/find", "Finds a project, a run, a task, a test or a section of the manual.", find_page),
     ]
 }
 
@@ -367,7 +367,8 @@ async fn find_page(State(shared): State<Arc<Shared>>, Query(address): Query<Find
     let is_run = search::path_of_run(&text).is_some();
     let incidents = if is_run { Vec::new() } else { incidents.unwrap_or_default() };
     let newest = newest.map(|page| page.runs).unwrap_or_default();
-    let results = SearchResults { tests, runs, newest, run, task, incidents };
+    let manual = shared.manual_index().search(&text, search::SHOWN_SECTIONS);
+    let results = SearchResults { tests, runs, newest, run, task, incidents, manual };
     let mut found = search::find_page(&model, &text, Some(&results));
     found.source.missing.extend(incident_error);
 

@@ -412,6 +412,7 @@ fn a_list_of_runs_says_why_it_is_empty() {
 #[test]
 fn a_search_opens_the_only_hit() {
     let mut found = SearchResults {
+        manual: vec![],
         incidents: vec![],
         tests: tests_page(vec![test("test_cart", "passed", "")]),
         runs: answered(RunPage { runs: vec![], next: None }),
