@@ -4,9 +4,9 @@
 //! into what the template shows.
 //!
 //! - A *column* is a time at which the values were sampled. All charts of a page have the same columns.
-//! - A *shape* is a small symbol, such as a circle or a square, that is drawn at a few points of a line. It tells the
+//! - A *shape* is a small symbol, such as a circle or a square, that is drawn at one point of a line. It tells the
 //!   lines apart without colour.
-//! - A *mark* shows an event on the time axis.
+//! - A *mark* shows an event. Its icon is in a *lane* above all charts, and a chart has at most a thin line for it.
 //!
 //! Positions are percentages and text is never stretched, so one drawing is readable at every width. Nothing here
 //! needs a script. A chart also carries its times and values as attributes, from which `charts.js` shows the
@@ -29,8 +29,6 @@ use scale::{Level, Scale, is_measurement};
 
 /// The maximum number of rows in a chart's table.
 const TABLE_ROWS: usize = 24;
-/// At how many points of a line the shape of its [`Swatch`] is drawn.
-const SHAPES_PER_LINE: usize = 3;
 /// A line's last value counts as current if it is at least this far to the right. An older one is shown with its time.
 const PRESENT_PERCENT: f64 = 97.0;
 /// Separates the items of a list in an attribute. No time and no value contains it.
@@ -78,8 +76,8 @@ pub struct Line {
     pub dots: String,
     /// The SVG path of the area below the line; empty unless the line is filled.
     pub area: String,
-    /// The points at which the line's shape is drawn.
-    shapes: Vec<Vertex>,
+    /// The point at which the line's shape is drawn.
+    shape: Option<Vertex>,
     /// The line's values as text, in one list for the script.
     pub values: String,
     /// The distance of each value from the top, in one list for the script.
@@ -155,6 +153,16 @@ pub struct Charts {
 }
 
 impl Charts {
+    /// One lane for each kind of mark, and one for the outages.
+    fn lane_count(&self) -> usize {
+        self.marks.len() + usize::from(!self.outages.is_empty())
+    }
+
+    /// The ticks below the lanes. The lanes' names leave less room than a chart has on a phone, so they get at most four.
+    fn lane_ticks(&self) -> Vec<&Tick> {
+        self.ticks.iter().step_by(self.ticks.len().div_ceil(4).max(1)).collect()
+    }
+
     fn column_times(&self) -> String {
         joined(self.columns.iter().map(|column| column.time.clone()))
     }
@@ -238,7 +246,7 @@ impl Plot {
             path: path::line(&vertices),
             dots: path::dots(&vertices),
             area: if is_filled { path::area(&vertices) } else { String::new() },
-            shapes: if shows_shape { shape_points(&vertices, nth, self.series.len()) } else { Vec::new() },
+            shape: if shows_shape { shape_point(&vertices, nth, self.series.len()) } else { None },
             values: joined(series.values.iter().map(|value| self.format_value(*value))),
             places: joined(vertices.iter().map(y_as_text)),
             last,
@@ -260,22 +268,15 @@ impl Plot {
     }
 }
 
-/// Returns the points at which the shape of the `nth` of `line_count` lines is drawn.
+/// Returns the point at which the shape of the `nth` of `line_count` lines is drawn.
 ///
-/// Lines may lie on top of each other, and their shapes must not hide each other. So the vertices are divided into equal
-/// sections, which are dealt out to the lines in turn. Each line draws its shape in the middle of its own sections. With
-/// two lines, the first gets the sections 0, 2 and 4, and the second gets 1, 3 and 5.
-fn shape_points(vertices: &[Option<Vertex>], nth: usize, line_count: usize) -> Vec<Vertex> {
+/// Lines may lie on top of each other, and their shapes must not hide each other. So the vertices are divided into one
+/// section for each line, and each line draws its shape in the middle of its own section.
+fn shape_point(vertices: &[Option<Vertex>], nth: usize, line_count: usize) -> Option<Vertex> {
     let drawn: Vec<Vertex> = vertices.iter().flatten().copied().collect();
-    let section_count = SHAPES_PER_LINE * line_count;
-    let middle_of = |section: usize| {
-        // This is `(section + 0.5) / section_count` of the way along the line, computed in integers.
-        let index = (2 * section + 1) * drawn.len() / (2 * section_count);
-        drawn.get(index).copied()
-    };
-
-    let own_sections = (nth..section_count).step_by(line_count);
-    own_sections.filter_map(middle_of).collect()
+    // This is `(nth + 0.5) / line_count` of the way along the line, computed in integers.
+    let index = (2 * nth + 1) * drawn.len() / (2 * line_count);
+    drawn.get(index).copied()
 }
 
 #[cfg(test)]

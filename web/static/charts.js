@@ -60,8 +60,8 @@
   };
 
   /** A row for each icon near the cursor. */
-  const eventRows = (plot) => {
-    const icons = [...plot.querySelectorAll("[data-at]")];
+  const eventRows = () => {
+    const icons = [...document.querySelectorAll(".event-lanes [data-at]")];
 
     return icons
       .filter((icon) => Math.abs(icon.dataset.at - cursor.at) <= NEAR_PERCENT)
@@ -80,7 +80,7 @@
 
     const values = valueRows(plot, column);
     const heading = element("div", values.length ? column.time : `${column.time}: not measured`);
-    const events = plot === cursor.plot ? eventRows(plot) : [];
+    const events = plot === cursor.plot ? eventRows() : [];
     const reading = plot.querySelector(".reading");
     reading.replaceChildren(...[heading, ...values, ...events].flatMap((row) => [row, " "]));
     reading.hidden = false;

@@ -15,8 +15,8 @@ mod projects;
 pub(crate) mod report;
 pub(crate) mod runs;
 mod task_list;
-mod workers;
 pub(crate) mod trends;
+mod workers;
 
 pub use ask::CoordinatorReader;
 pub use trends::KeptTrends;

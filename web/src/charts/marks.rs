@@ -27,17 +27,6 @@ impl MarkKind {
             MarkKind::Change => "M12 12l-1-4-5.8-5.8-3 3L8 11zM1.4 4.4l3-3L3 0L0 3z",
         }
     }
-
-    /// Returns the icon's offset in pixels, from the point at the top of the plot where the event happened.
-    ///
-    /// A change, an incident and an election often come in the same second, so each has its own place.
-    pub fn offset(&self) -> &'static str {
-        match self {
-            MarkKind::Incident => "-6 -29",
-            MarkKind::Election => "-0.5 -14",
-            MarkKind::Change => "-12 -14",
-        }
-    }
 }
 
 /// A stretch of the time axis, in percent of its width.
@@ -47,7 +36,7 @@ pub struct Shade {
     pub to: f64,
 }
 
-/// An icon above the plot. It stands for several events if their icons would cover each other.
+/// An icon in the lane of its kind. It stands for several events if their icons would cover each other.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Icon {
     /// The position, in percent of the width.

@@ -41,7 +41,7 @@ impl Swatch {
     /// The main line of a chart that is not about a node.
     pub const MAIN: Swatch = Swatch { class: "main-colour", shape: SHAPES[0] };
     /// The line that the main line is compared with.
-    pub const SECOND: Swatch = Swatch { class: "second-colour", shape: SHAPES[7] };
+    pub const SECOND: Swatch = Swatch { class: "second-colour", shape: SHAPES[3] };
     /// A line that counts failures.
     pub const FAILED: Swatch = Swatch { class: "failed-colour", shape: SHAPES[6] };
 

@@ -36,8 +36,8 @@ fn equal_lines_show_their_shapes_in_different_places() {
     let series = (0..3).map(|slot| Series { swatch: Swatch::of_node(slot), ..series("", &[Some(0.0); 30]) });
     let chart = Chart::draw(Plot { series: series.collect(), ..Plot::default() }, &columns(30)).unwrap();
 
-    let places = chart.lines.iter().flat_map(|line| &line.shapes).map(|shape| shape.x.to_bits());
-    assert_eq!(BTreeSet::from_iter(places).len(), 3 * SHAPES_PER_LINE);
+    let places = chart.lines.iter().filter_map(|line| line.shape).map(|shape| shape.x.to_bits());
+    assert_eq!(BTreeSet::from_iter(places).len(), 3);
 }
 
 fn seeded() -> Config {

@@ -46,8 +46,8 @@ const QUEUE: ChartDefinition = ChartDefinition {
     title: "Tasks waiting and running",
     unit: Unit::Count,
     metrics: &[
-        ChartMetric { metric: &metric::PENDING, name: "waiting", swatch: Swatch::MAIN },
-        ChartMetric { metric: &metric::RUNNING, name: "running", swatch: Swatch::SECOND },
+        ChartMetric { metric: &metric::RUNNING, name: "running", swatch: Swatch::MAIN },
+        ChartMetric { metric: &metric::PENDING, name: "waiting", swatch: Swatch::SECOND },
     ],
     capacity: None,
 };

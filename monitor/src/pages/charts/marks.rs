@@ -11,13 +11,13 @@ use triage::evidence::report::shorten;
 use web::charts::{Icon, MarkKind, MarkedEvent, Marks, Shade};
 
 /// Events of one kind that are closer than this share an icon, because separate icons would overlap on a phone.
-const APART_PERCENT: f64 = 4.5;
+const APART_PERCENT: f64 = 6.0;
 /// The most events that one icon names.
 const MAX_NAMED: usize = 4;
 /// The most characters of an event's text in an icon's tooltip.
 const MAX_NAMED_CHARS: usize = 120;
 /// If one kind has more events than this, they get no vertical lines, because so many lines would hide the values.
-const MAX_VERTICAL_LINES: usize = 12;
+const MAX_VERTICAL_LINES: usize = 3;
 /// The most events in the list below the charts.
 const MAX_LISTED: usize = 50;
 

@@ -187,6 +187,22 @@ fn close_changes_share_an_icon_and_one_in_the_last_step_is_marked() {
 }
 
 #[test]
+fn an_event_has_one_icon_however_many_charts_there_are() {
+    let mut model = seen_at(60);
+    model.cluster_history.changes.add_stored([TimelineEntry::new(
+        at(30),
+        EntryKind::Change,
+        "a new version",
+    )]);
+    let past = answer(vec![constant(&metric::PENDING, None, 1.0), constant(&metric::COMPLETED, None, 1.0)]);
+
+    let drawn = charts(&model, Subject::Cluster, Range::default(), &Ok(past));
+
+    assert_eq!(drawn.charts.len(), 2);
+    assert_eq!(drawn.render().unwrap().matches("data-at=").count(), 1);
+}
+
+#[test]
 fn an_incident_has_a_bar_and_an_outage_is_shaded() {
     let finding = Finding::first_seen(Cause::Crashed, vec!["node-3".into()], Vec::new(), at(15));
     let mut record = IncidentRecord::new(&finding, at(16));
