@@ -81,7 +81,7 @@ struct Arguments {
 pub(crate) const LOCK_FILE: &str = "recovery.lock";
 const DEFAULT_LISTEN: &str = "127.0.0.1:8070";
 /// The maximum number of operators' commands that wait for the daemon's loop.
-const MAX_COMMANDS: usize = 64;
+const MAX_COMMANDS: usize = api::repair_orders::MAX_PAUSES;
 /// The maximum number of open connections to the API.
 const MAX_CONNECTIONS: usize = 128;
 

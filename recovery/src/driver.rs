@@ -27,8 +27,9 @@ use crate::act::lease::LeaseKeeper;
 use crate::act::outbox::Alert;
 use crate::act::sender;
 use crate::audit::Audit;
-use crate::audit::record::{DAEMON, Phase, Record};
+use crate::audit::record::{DAEMON, Event, Phase, Record};
 use crate::config::LoadedConfig;
+use crate::decide::holds::Relayed;
 use crate::decide::plan::Plan;
 use crate::decide::policy::Policy;
 use crate::decide::step::{Action, Gate, Lease, Outcome, Step};
@@ -183,17 +184,17 @@ impl Driver {
         metrics.show_last_action(audit.history().last_action_ms);
 
         let surplus = audit.tail().count().saturating_sub(MAX_PUBLISHED);
-        let published = PublishedStatus {
+        let mut published = PublishedStatus {
             records: audit.tail().skip(surplus).cloned().collect(),
             brake: audit.history().brake.clone(),
             generation: audit.history().generation,
             nodes: loaded.config.nodes.len(),
-            holds: audit.history().holds(),
             maintenance: audit.history().maintenance,
             dry_run: options.dry_run,
             policy: Some(loaded.policy.clone()),
             ..PublishedStatus::default()
         };
+        published.show_orders(audit.history());
         let shared = Arc::new(Shared::new(published, metrics));
 
         Ok(Driver {
@@ -608,22 +609,28 @@ impl Driver {
         answers: &[CheckInAnswer],
     ) -> Result<(), RecoveryError> {
         // From this round's check-ins, and from the last answers that the check-in tasks have published.
-        let mut relayed: Vec<Holds> = answers.iter().map(CheckInAnswer::holds).collect();
-        relayed.extend(self.shared.published.read().answers.values().flatten().map(CheckInAnswer::holds));
+        let of_answer = |answer: &CheckInAnswer| Relayed {
+            holds: answer.holds(),
+            pauses: answer.pauses.clone().unwrap_or_default(),
+        };
+        let mut relayed: Vec<Relayed> = answers.iter().map(of_answer).collect();
+        relayed.extend(self.shared.published.read().answers.values().flatten().map(of_answer));
 
-        // From the reports, which give each daemon's pause.
-        let reported = observation.cluster.daemons().into_iter().map(|(daemon, _)| daemon.pause.clone());
-        relayed.extend(reported.map(|pause| Holds { pause, ..Holds::default() }));
+        // From the reports, which give each daemon's pause as a text. That text could overtake its records, so it is
+        // used only if no node relays records.
+        if answers.iter().all(|answer| answer.pauses.is_none()) {
+            let reported = observation.cluster.daemons().into_iter().map(|(daemon, _)| daemon.pause.clone());
+            relayed.extend(reported.map(|pause| Relayed::from(Holds { pause, ..Holds::default() })));
+        }
 
         // From the disks of silent nodes.
         for node in observation.nodes.keys().filter(|node| observation.report_of(node).is_none()) {
             relayed.extend(self.actuators.stored_holds(node).await);
         }
 
-        let mut newest = Holds::default();
-        for holds in relayed {
-            // `liftable` discards a version that is so high that no later order could exceed it.
-            newest.merge(&holds.liftable(self.clock.now_ms()));
+        let mut newest = Relayed::default();
+        for orders in relayed {
+            newest.merge(orders, self.clock.now_ms());
         }
         self.write_all(&holds::adopt(self.audit.history(), &newest, self.clock.now()))
     }
@@ -717,9 +724,9 @@ impl Driver {
         let mut published = self.shared.published.write();
         published.brake = self.audit.history().brake.clone();
         published.maintenance = self.audit.history().maintenance;
-        if record.phase == Phase::Brake || record.take_over.is_some() {
+        if record.changes_orders() {
             self.shared.metrics.show_node_pauses(self.relay.nodes.borrow().keys(), self.audit.history());
-            published.holds = self.audit.history().holds();
+            published.show_orders(self.audit.history());
             self.shared.check_in_now.notify_waiters();
         }
 
@@ -737,8 +744,8 @@ impl Driver {
         Ok(())
     }
 
-    fn new_record(&self, id: &str, phase: Phase, detail: String) -> Record {
-        Record::new(self.clock.now(), id, phase, self.shared.published.read().generation, detail)
+    fn event_record(&self, event: Event, detail: String) -> Record {
+        Record::of_event(self.clock.now(), DAEMON, self.shared.published.read().generation, event, detail)
     }
 
     /// Reads the config again, and applies only its policy. An invalid config changes nothing.
@@ -774,7 +781,7 @@ impl Driver {
             Err(e) => format!("refused, the last good policy stays: {e}"),
         };
 
-        let record = self.new_record(DAEMON, Phase::Config, detail);
+        let record = self.event_record(Event::ConfigReload, detail);
         if let Err(e) = self.write(record) {
             program::passing!(error, error = %e, "the audit can't be written");
         }

@@ -9,7 +9,6 @@ mod openapi;
 mod spread;
 mod wire;
 
-use crate::audit::incident_history::paused_nodes;
 use crate::audit::record::Record;
 use crate::callers::TokenVerifier;
 use crate::decide::pauses::PauseOrder;
@@ -351,7 +350,7 @@ async fn pause_or_resume(
         .map_or_else(|| "an operator asked for it".into(), |why| one_line(why, MAX_REASON_CHARS));
     let PauseRequest { on, node, for_seconds, .. } = request;
     let lasts = for_seconds.map(|seconds| jiff::SignedDuration::from_secs(seconds.get().into()));
-    let order = PauseOrder { on, node, lasts, why, by, ..PauseOrder::default() };
+    let order = PauseOrder { on, node, lasts, why, by: Some(by), ..PauseOrder::default() };
     respond(spread::pause(&api, order).await)
 }
 
@@ -412,9 +411,9 @@ async fn health(State(api): State<Api>) -> Response {
         generation: published.generation,
         id: published.check_in.id.clone(),
         brake: published.brake.clone(),
-        paused_nodes: paused_nodes(&published.holds.take_overs)
-            .map(|(node, pause)| (node.clone(), pause.by.clone()))
-            .collect(),
+        paused_nodes: published.paused_nodes(),
+        pauses: published.pauses_in_force.clone(),
+        node_ids: published.answers.keys().cloned().collect(),
         halted: published.halted.clone(),
         watches_only: published.dry_run
             || published.policy.as_ref().is_some_and(|policy| policy.only_watches()),

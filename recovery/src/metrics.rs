@@ -82,7 +82,7 @@ impl Metrics {
     /// Sets the gauges that say which of these nodes have a pause of their own.
     pub fn show_node_pauses<'a>(&self, nodes: impl Iterator<Item = &'a String>, history: &IncidentHistory) {
         for node in nodes {
-            let is_paused = history.paused_nodes().any(|(paused, _)| paused == node);
+            let is_paused = history.paused_nodes().any(|paused| paused == node);
             self.node_paused.record(u64::from(is_paused), &[KeyValue::new("node", node.clone())]);
         }
     }

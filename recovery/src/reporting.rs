@@ -16,7 +16,7 @@ mod lossy_link;
 
 use crate::act::outbox::Alert;
 use crate::audit::incident_history::{IncidentHistory, OpenIncident};
-use crate::audit::record::{Phase, Record};
+use crate::audit::record::{Event, Record};
 use crate::decide::step::{Gate, Outcome};
 use crate::decide::{CheckUrgency, Decision, PlanView, Round};
 use crate::observe::incidents::{findings_of, host_facts};
@@ -104,7 +104,7 @@ fn assign_incidents(ledger: &Ledger, round: &Round<'_>, claims: &[Claim], decisi
         let is_new_id = claim.id.as_ref() != Some(&plan.incident);
         if is_in_audit && is_new_id {
             let detail = format!("the incident's id is {} from now on", plan.incident);
-            let record = Record::new(round.at, &plan.id, Phase::Config, round.generation, detail);
+            let record = Record::of_event(round.at, &plan.id, round.generation, Event::IncidentId, detail);
             decision.records.insert(0, record);
         }
 

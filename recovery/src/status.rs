@@ -33,6 +33,7 @@ use api::check_in::{CheckInAnswer, DaemonFacts, FullCheckIn};
 use api::holds::Holds;
 use api::name::one_line;
 use api::repair::{Blocker, Explanation, HostCommand, Repair};
+use api::repair_orders::{Pause, Pauses, Retry, released_form};
 use api::service::{CheckIn, DaemonContact, MAX_NOTE_CHARS, MAX_NOTES, RepairPause};
 use api::witness::{DaemonState, HeldIncident};
 use jiff::Timestamp;
@@ -159,6 +160,12 @@ pub struct PublishedStatus {
     pub check_in: CheckIn,
     /// The pause and the take-overs that are in this daemon's audit.
     pub holds: Holds,
+    /// The records of the operators' pauses, as the check-ins carry them.
+    pub pauses: Pauses,
+    /// Each operator's pause that is in force.
+    pub pauses_in_force: Vec<Pause>,
+    /// The requests for a retry, whether open or answered.
+    pub retries: Vec<Retry>,
     /// Whether this daemon knows the cluster to be in maintenance.
     pub maintenance: bool,
     pub dry_run: bool,
@@ -192,6 +199,30 @@ pub struct PublishedStatus {
 }
 
 impl PublishedStatus {
+    /// Publishes the operators' orders that are in the audit.
+    pub fn show_orders(&mut self, history: &IncidentHistory) {
+        self.holds = history.holds();
+        self.pauses.clone_from(&history.pauses);
+        self.pauses_in_force = history.pauses_in_force();
+        self.retries = history.retries().collect();
+    }
+
+    /// Whether anybody has paused `node` singly, or all nodes if it is `None`.
+    pub fn is_paused(&self, node: Option<&str>) -> bool {
+        self.pauses_in_force.iter().any(|pause| pause.node.as_deref() == node)
+    }
+
+    /// The nodes that are paused singly, each with who has paused it and why.
+    pub fn paused_nodes(&self) -> BTreeMap<String, String> {
+        let mut by_node: BTreeMap<String, Vec<Pause>> = BTreeMap::new();
+        for pause in &self.pauses_in_force {
+            if let Some(node) = &pause.node {
+                by_node.entry(node.clone()).or_default().push(pause.clone());
+            }
+        }
+        by_node.into_iter().map(|(node, of_node)| (node, pauses::describe(&of_node))).collect()
+    }
+
     /// The next check-in. It is empty for a dry run or a stalled daemon, so that no other program relies on this
     /// daemon.
     pub fn next_check_in(&self) -> FullCheckIn {
@@ -206,7 +237,8 @@ impl PublishedStatus {
 
         check_in.pause.clone_from(&self.holds.pause);
         check_in.take_overs.clone_from(&self.holds.take_overs);
-        check_in.pause_ends = Some(pauses::ends(&self.holds));
+        check_in.pause_ends = Some(released_form::pause_ends(&self.holds));
+        check_in.pauses = Some(self.pauses.clone());
 
         check_in.state = Some(self.state());
 

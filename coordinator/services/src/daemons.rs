@@ -6,12 +6,11 @@
 //! is low enough for that, and the node accepts no other holds.
 
 mod kept_holds;
-mod released;
 
 pub use kept_holds::KeptHolds;
 
 use api::check_in::{DaemonFacts, FullCheckIn};
-use api::holds::{Holds, MAX_TAKE_OVERS, TakeOver, max_version};
+use api::holds::{MAX_TAKE_OVERS, TakeOver, max_version};
 use api::name::{MAX_NODE_ID_BYTES, one_line};
 use api::service::{DaemonContact, MAX_DAEMONS, MAX_NOTE_CHARS, MAX_NOTES};
 use api::witness::{DaemonState, HeldIncident};
@@ -77,7 +76,7 @@ impl Daemons {
     }
 
     /// Records a check-in and returns the newest holds. Refuses a check-in with a hold that is not liftable.
-    pub fn check_in(&self, mut daemon: FullCheckIn) -> Result<Holds, String> {
+    pub fn check_in(&self, mut daemon: FullCheckIn) -> Result<KeptHolds, String> {
         sanitize(&mut daemon);
 
         let brought = daemon.holds();
@@ -93,7 +92,8 @@ impl Daemons {
         // Take `pause_ends` out of the check-in before that is stored, because `sanitize` does not limit its size. The
         // merge does limit it: it keeps an end time only for each pause that the node keeps.
         let pause_ends = daemon.pause_ends.take();
-        let holds = self.merge(&KeptHolds::new(brought, pause_ends));
+        let pauses = daemon.pauses.take().unwrap_or_default().sanitized(now_ms);
+        let holds = self.merge(&KeptHolds::new(brought, pauses, pause_ends));
 
         // A caller without an id is not a daemon, so it is not listed.
         if !daemon.id.is_empty() {
@@ -118,7 +118,7 @@ impl Daemons {
 
     /// Merges `brought` into the node's holds, and returns the result. The file is saved in the background. If
     /// saving fails, the next call tries again.
-    fn merge(&self, brought: &KeptHolds) -> Holds {
+    fn merge(&self, brought: &KeptHolds) -> KeptHolds {
         let mut kept = self.holds.lock();
         kept.merge(brought);
 
@@ -134,7 +134,7 @@ impl Daemons {
                 Ok(())
             });
         }
-        kept.holds.clone()
+        kept.clone()
     }
 }
 

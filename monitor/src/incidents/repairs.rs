@@ -397,7 +397,13 @@ fn entry_of(event: &AuditRecord) -> Option<TimelineEntry> {
         ("denied" | "needs_person", _) => (EntryKind::Repair, format!("Held back{on_nodes}: {detail}")),
         ("outcome", outcome) => (EntryKind::Repair, format!("{}{on_nodes}: {detail}", capital(outcome))),
         ("brake", _) if event.on == Some(true) => {
-            (EntryKind::Operator, format!("Paused automatic repair: {detail}"))
+            // `detail` has every operator's pause, so it is the fallback for a record that does not tell them apart.
+            let text = match &event.own_pause {
+                Some(own) if own.has_ended => format!("Resumed, but automatic repair stays paused: {detail}"),
+                Some(own) => format!("Paused automatic repair: {}", own.reason()),
+                None => format!("Paused automatic repair: {detail}"),
+            };
+            (EntryKind::Operator, text)
         }
         ("brake", _) if event.by.is_empty() => {
             (EntryKind::Operator, format!("Automatic repair is on: {detail}"))

@@ -46,7 +46,7 @@ use crate::decide::preconditions::StartProof;
 use crate::error::RecoveryError;
 use crate::observe::observation::ProcessState;
 use crate::observe::pods::Pods;
-use api::holds::Holds;
+use crate::decide::holds::Relayed;
 use api::last_words::LastWords;
 use engine::{Engine, Pod};
 use jiff::Timestamp;
@@ -359,7 +359,7 @@ impl Actuators {
     }
 
     /// The holds (pauses and take-overs of incidents) that a node on this host has stored on its disk.
-    pub async fn stored_holds(&self, node: &str) -> Option<Holds> {
+    pub async fn stored_holds(&self, node: &str) -> Option<Relayed> {
         let actuator = self.process_actuator(node)?;
         tokio::task::spawn_blocking(move || actuator.stored_holds()).await.ok()?
     }

@@ -41,7 +41,7 @@ use crate::decide::preconditions::StartProof;
 use crate::error::RecoveryError;
 use crate::observe::observation::ProcessState;
 use crate::paths;
-use api::holds::Holds;
+use crate::decide::holds::Relayed;
 use api::last_words::Exit;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -203,7 +203,7 @@ impl ProcessActuator {
     }
 
     /// The holds that the node has on its disk.
-    pub fn stored_holds(&self) -> Option<Holds> {
+    pub fn stored_holds(&self) -> Option<Relayed> {
         let file = self.spec.data_dir.join(api::holds::FILE);
         serde_json::from_slice(&paths::read(&file, MAX_HOLDS_BYTES).ok()?).ok()
     }

@@ -9,15 +9,16 @@
 //!   with a new id. The fault is *open* from its `Seen` record until it ends ([`OpenIncident`]).
 //! - A fault's *budget* is the number of repair attempts that it may use ([`AttemptHistory`]). The budget is renewed when
 //!   the nodes have stayed healthy for a while, or when an operator asks for a retry.
-//! - A *take-over* is an operator's order to leave an incident alone. A fault that is taken over is *acknowledged*. The
-//!   pause of a single node is stored as a take-over of the kind [`NODE_PAUSE`].
+//! - A *take-over* is an operator's order to leave an incident alone. A fault that is taken over is *acknowledged*.
 //! - The *brake* is the stored name for the pause of all nodes.
 //! - A *node's history* is its database of finished tasks. It has nothing to do with [`IncidentHistory`].
 
-use crate::audit::record::{Phase, Record};
+use crate::audit::record::{Event, Phase, Record};
 use crate::decide::step::{Action, Gate, Outcome, PastStep, Restart};
 use api::holds::{Holds, TakeOver, TakeOverState, max_version};
 use api::repair::{Explanation, MAX_TAKEN_STEPS, TakenStep};
+use api::repair_orders::released_form::{Entry, Translation, paused_nodes, read_entry};
+use api::repair_orders::{Pause, Pauses, Retry};
 use api::service::RepairPause;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -34,8 +35,6 @@ const MAX_STARTS: usize = 64;
 const MAX_TAKEN: usize = 32;
 /// The maximum number of open faults that are remembered.
 const MAX_OPEN: usize = 1_000;
-
-pub use api::holds::NODE_PAUSE;
 
 /// The repair attempts for one fault. They outlast the plan, so a fault that keeps returning uses up its budget.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -195,8 +194,7 @@ pub fn covers(take_over: &TakeOver, kind: FaultKind, nodes: &[String]) -> bool {
     let Some(taken_over_kind) = FaultKind::parse(&take_over.kind) else { return false };
 
     if taken_over_kind != kind {
-        // Daemons on different hosts may diagnose one silent node differently, so these kinds match each other.
-        return is_silence(taken_over_kind) && is_silence(kind) && take_over.nodes == nodes;
+        return may_be_same_fault(taken_over_kind, kind) && take_over.nodes == nodes;
     }
     if nodes.is_empty() {
         return take_over.nodes.is_empty();
@@ -204,22 +202,24 @@ pub fn covers(take_over: &TakeOver, kind: FaultKind, nodes: &[String]) -> bool {
     nodes.iter().all(|node| take_over.nodes.contains(node))
 }
 
+/// Whether two daemons may mean the same fault by these kinds. Daemons on different hosts may diagnose one silent node
+/// differently.
+pub fn may_be_same_fault(kind: FaultKind, other: FaultKind) -> bool {
+    kind == other || (is_silence(kind) && is_silence(other))
+}
+
 /// Whether this kind of fault shows as a node that does not answer.
 fn is_silence(kind: FaultKind) -> bool {
     matches!(kind, FaultKind::ProcessCrash | FaultKind::Deadlock | FaultKind::NetworkPartition)
 }
 
-/// The pauses of single nodes among these take-overs, by node.
-pub fn paused_nodes(take_overs: &[TakeOver]) -> impl Iterator<Item = (&String, &TakeOver)> {
-    let pauses =
-        take_overs.iter().filter(|held| held.state == TakeOverState::Held && held.kind == NODE_PAUSE);
-    pauses.filter_map(|pause| Some((pause.nodes.first()?, pause)))
-}
-
 /// Everything the daemon remembers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentHistory {
-    /// Why automatic repair is paused for all nodes; none if it is not.
+    /// Each operator's own pause.
+    #[serde(default, skip_serializing_if = "Pauses::is_empty")]
+    pub pauses: Pauses,
+    /// Why automatic repair is paused for all nodes, as the one text that every release relays; none if it is not.
     pub brake: Option<String>,
     /// The version of the last pause or resume.
     #[serde(default)]
@@ -228,7 +228,7 @@ pub struct IncidentHistory {
     /// when a change of the pause arrives from another daemon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused_by: Option<String>,
-    /// Incidents that operators took over and nodes that they paused, at any daemon.
+    /// Take-overs, pauses of single nodes and requests for a retry, in the form that every release relays.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub take_overs: Vec<TakeOver>,
     /// Whether the cluster was in maintenance when a node last answered.
@@ -264,12 +264,37 @@ impl IncidentHistory {
 
     /// The take-overs that are in force.
     pub fn active_take_overs(&self) -> impl Iterator<Item = &TakeOver> {
-        self.take_overs.iter().filter(|held| held.state == TakeOverState::Held && held.kind != NODE_PAUSE)
+        let held = self.take_overs.iter().filter(|entry| entry.state == TakeOverState::Held);
+        held.filter(|entry| matches!(read_entry(entry), Entry::TakeOver(_)))
     }
 
-    /// The nodes whose repair is paused, each with its pause.
-    pub fn paused_nodes(&self) -> impl Iterator<Item = (&String, &TakeOver)> {
+    /// The requests for a retry, whether open or answered.
+    pub fn retries(&self) -> impl Iterator<Item = Retry> {
+        self.take_overs.iter().filter_map(|entry| match read_entry(entry) {
+            Entry::Retry(retry) => Some(retry),
+            Entry::TakeOver(_) | Entry::NodePause(_) => None,
+        })
+    }
+
+    /// The nodes whose repair is paused singly.
+    pub fn paused_nodes(&self) -> impl Iterator<Item = &String> {
         paused_nodes(&self.take_overs)
+    }
+
+    /// Whatever is paused: `None` for all nodes, and then the single nodes.
+    pub fn paused_scopes(&self) -> impl Iterator<Item = Option<&str>> {
+        let all_nodes = self.brake.is_some().then_some(None);
+        all_nodes.into_iter().chain(self.paused_nodes().map(|node| Some(node.as_str())))
+    }
+
+    /// The pauses of `node`, or of all nodes if it is `None`.
+    pub fn pauses_of(&self, node: Option<&str>) -> Translation {
+        Translation::new(&self.pauses, &self.holds(), node)
+    }
+
+    /// Every operator's pause that is in force.
+    pub fn pauses_in_force(&self) -> Vec<Pause> {
+        self.paused_scopes().flat_map(|node| self.pauses_of(node).in_force()).collect()
     }
 
     /// Stores the new state of a take-over, unless a newer one is known. If the operator has withdrawn the take-over, its
@@ -326,6 +351,9 @@ impl IncidentHistory {
         if let Some(take_over) = &record.take_over {
             self.apply_take_over(take_over);
         }
+        if let Some(Event::Pauses(changes)) = &record.event {
+            self.pauses.merge(changes);
+        }
 
         match record.phase {
             Phase::State => {
@@ -339,7 +367,7 @@ impl IncidentHistory {
                     open.acknowledged = true;
                 }
             }
-            Phase::Config => {}
+            Phase::Config | Phase::Unknown => {}
             Phase::Cluster => self.apply_cluster(record),
             _ => self.apply_fault(record),
         }

@@ -14,7 +14,7 @@ pub mod incident_history;
 pub mod record;
 
 use crate::audit::incident_history::IncidentHistory;
-use crate::audit::record::{DAEMON, Phase, Record};
+use crate::audit::record::{DAEMON, Event, Phase, Record};
 use crate::decide::holds;
 use crate::error::RecoveryError;
 use crate::paths;
@@ -89,7 +89,7 @@ impl Audit {
         );
         let is_paused = self.history.brake.is_some();
         let record = if is_paused {
-            Record::new(now, DAEMON, Phase::Config, self.history.generation, why)
+            Record::of_event(now, DAEMON, self.history.generation, Event::AuditDamage, why)
         } else {
             holds::pause(&self.history, now, true, why, None)
         };
@@ -415,6 +415,18 @@ mod tests {
         bytes[4] ^= 0xff;
         std::fs::write(&file, bytes).unwrap();
         assert!(Audit::open(dir.path(), at(7)).unwrap().history().brake.is_some(), "new damage pauses again");
+    }
+
+    #[test]
+    fn a_phase_or_an_event_of_a_later_release_is_no_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let later = r#"{"at":"2030-01-01T00:00:00Z","id":"daemon","phase":"new","generation":1,"detail":"","event":{"type":"new","x":1}}"#;
+        std::fs::write(log_path(dir.path()), format!("{later}\n{later}\n")).unwrap();
+
+        let audit = Audit::open(dir.path(), at(1)).unwrap();
+
+        assert_eq!(audit.history().brake, None);
+        assert_eq!(Vec::from_iter(audit.tail().map(|record| record.phase)), [Phase::Unknown; 2]);
     }
 
     #[test]

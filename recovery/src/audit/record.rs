@@ -6,6 +6,7 @@ use crate::audit::incident_history::IncidentHistory;
 use crate::decide::step::{Gate, Outcome, Step};
 use api::holds::TakeOver;
 use api::repair::Explanation;
+use api::repair_orders::{Pauses, Retry};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use triage::evidence::alerting::{AlertRecord, Trigger};
@@ -35,12 +36,42 @@ pub enum Phase {
     Brake,
     /// An operator took the fault over.
     Acknowledged,
-    /// A change without a phase of its own, such as a config reload, maintenance, a take-over or a drill.
+    /// An [`Event`]. Releases up to 0.3.0 take a line with a new phase for damage, so all new records have this one.
     Config,
     /// Which cluster the daemon looks after from now on; `nodes` are configured, but not its members.
     Cluster,
     /// What the daemon remembers, at the head of a file.
     State,
+    /// A phase that a later release has added.
+    #[serde(other)]
+    Unknown,
+}
+
+/// An order, or anything else that is no phase of a repair.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum Event {
+    /// These operators' pauses have begun or ended.
+    Pauses(Pauses),
+    /// The take-over of an incident has begun or ended.
+    TakeOver(TakeOver),
+    /// A request for a retry was made or answered.
+    Retry(Retry),
+    /// Maintenance has begun or ended.
+    Maintenance,
+    /// The config was read again.
+    ConfigReload,
+    /// A drill has begun.
+    Drill,
+    /// Something has happened to an alert.
+    Alert,
+    /// A fault belongs to an incident with another id from now on.
+    IncidentId,
+    /// A line of the audit log can't be read.
+    AuditDamage,
+    /// An event that a later release has added.
+    #[serde(other)]
+    Unknown,
 }
 
 /// One line of the audit.
@@ -62,6 +93,9 @@ pub struct Record {
     pub nodes: Vec<String>,
     /// What this record tells.
     pub phase: Phase,
+    /// What has happened, unless the phase says it all. Releases up to 0.3.0 neither write nor read this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<Event>,
     /// The number of the round whose observation the record is based on.
     pub generation: u64,
     pub detail: String,
@@ -110,7 +144,7 @@ pub struct Record {
     /// The cluster that this one was restored from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
-    /// The new state of a take-over, for all daemons.
+    /// A take-over, the pauses of one node or a request for a retry, in the form that every release relays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub take_over: Option<TakeOver>,
     /// Whether the cluster is in maintenance from now on.
@@ -146,6 +180,7 @@ impl Record {
             kind: None,
             nodes: Vec::new(),
             phase,
+            event: None,
             generation,
             detail: detail.into(),
             explanation: None,
@@ -171,6 +206,16 @@ impl Record {
             trace_id: None,
             state: None,
         }
+    }
+
+    /// A record of something that is no phase of a repair.
+    pub fn of_event(at: Timestamp, id: &str, generation: u64, event: Event, detail: impl Into<String>) -> Self {
+        Record { event: Some(event), ..Record::new(at, id, Phase::Config, generation, detail) }
+    }
+
+    /// Whether the record changes a pause, a take-over or a request for a retry.
+    pub fn changes_orders(&self) -> bool {
+        self.phase == Phase::Brake || self.take_over.is_some() || matches!(self.event, Some(Event::Pauses(_)))
     }
 
     /// Its time, Unix milliseconds.

@@ -8,15 +8,18 @@
 //! Invariant: a take-over ends with its incident, whichever daemons are running by then.
 
 use super::records::{cause_record, fresh_budget};
-use super::retries::requested_kind;
-use super::{Decision, Round, Tracker};
-use crate::audit::incident_history::{IncidentHistory, NODE_PAUSE, covers, parse_key};
-use crate::audit::record::{DAEMON, Phase, Record};
+use super::pauses::{self, PauseOrder};
+use super::{Decision, Round, Tracker, retries};
+use crate::audit::incident_history::{IncidentHistory, covers, parse_key};
+use crate::audit::record::{DAEMON, Event, Phase, Record};
 use crate::decide::plan::Plan;
 use crate::observe::incidents::Incident;
 use api::holds::{Holds, TakeOver, TakeOverState};
 use api::name::{MAX_NODE_ID_BYTES, one_line};
+use api::repair_orders::Pauses;
+use api::repair_orders::released_form::{Entry, read_entry};
 use jiff::Timestamp;
+use serde::Deserialize;
 use triage::{Cause, FaultKind};
 
 /// How long a daemon waits before it ends the take-over of an incident that it never saw. Its detectors may still find it.
@@ -35,65 +38,57 @@ pub(super) fn daemon_record(
     Record::new(at, DAEMON, phase, history.generation, detail)
 }
 
-/// The records that bring the daemon up to date with the holds that the nodes relay.
-pub fn adopt(history: &IncidentHistory, relayed: &Holds, at: Timestamp) -> Vec<Record> {
-    let own = history.holds();
-    let now_ms = u64::try_from(at.as_millisecond()).unwrap_or(0);
-    let mut newest = own.clone();
-    // `liftable` discards versions that are so high that no later order could outrank them.
-    newest.merge(&relayed.clone().liftable(now_ms));
+/// The orders that a node relays, in its answer to a check-in or in its file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub struct Relayed {
+    #[serde(flatten)]
+    pub holds: Holds,
+    /// Empty if the node runs an earlier release.
+    #[serde(default)]
+    pub pauses: Pauses,
+}
 
-    let mut records = Vec::new();
-    if newest.pause != own.pause {
-        let detail = newest.pause.why.clone().unwrap_or_else(|| "resumed at another daemon".into());
-        let on = Some(newest.pause.why.is_some());
-        let pause_version = Some(newest.pause.version);
-        records.push(Record { on, pause_version, ..daemon_record(history, at, Phase::Brake, detail) });
+impl From<Holds> for Relayed {
+    fn from(holds: Holds) -> Relayed {
+        Relayed { holds, pauses: Pauses::default() }
     }
-    for take_over in newest.take_overs {
-        if !own.take_overs.contains(&take_over) {
-            records.push(take_over_record(history, at, take_over));
+}
+
+impl Relayed {
+    /// Adds whatever is newer in `other`, except for versions so high that no later order could outrank them.
+    pub fn merge(&mut self, other: Relayed, now_ms: u64) {
+        self.holds.merge(&other.holds.liftable(now_ms));
+        if self.pauses != other.pauses {
+            self.pauses.merge(&other.pauses.sanitized(now_ms));
+        }
+    }
+}
+
+/// The records that bring the daemon up to date with the orders that the nodes relay.
+pub fn adopt(history: &IncidentHistory, relayed: &Relayed, at: Timestamp) -> Vec<Record> {
+    let now_ms = u64::try_from(at.as_millisecond()).unwrap_or(0);
+    let mut newest = Relayed::from(history.holds());
+    newest.merge(relayed.clone(), now_ms);
+
+    let mut records = pauses::adopt(history, &newest.holds, &newest.pauses, at);
+    for entry in newest.holds.take_overs.iter().filter(|entry| !history.take_overs.contains(entry)) {
+        match read_entry(entry) {
+            Entry::TakeOver(take_over) => records.push(take_over_record(history, at, take_over.clone())),
+            // Store the entry unchanged, or it would be new again in the next round.
+            Entry::Retry(retry) => {
+                records.push(Record { take_over: Some(entry.clone()), ..retries::record(history, at, retry) });
+            }
+            Entry::NodePause(_) => {}
         }
     }
     records
 }
 
-/// The record of a take-over's new state. Node pauses and requests for a retry are stored as take-overs too.
-pub(super) fn take_over_record(history: &IncidentHistory, at: Timestamp, take_over: TakeOver) -> Record {
-    let detail = if requested_kind(&take_over).is_some() {
-        describe_retry_request(&take_over)
-    } else if take_over.kind == NODE_PAUSE {
-        describe_node_pause(&take_over)
-    } else {
-        describe_take_over(&take_over)
-    };
-    Record { take_over: Some(take_over), ..daemon_record(history, at, Phase::Config, detail) }
-}
-
-/// Describes a request for a retry, which gives the fields of a take-over other meanings (see [`super::retries`]).
-///
-/// An open request has the state `Withdrawn`, and `by` names the operator. In an answered request, `by` is the reason why
-/// the daemon does not try again, or is empty if the daemon does.
-fn describe_retry_request(request: &TakeOver) -> String {
-    let by = &request.by;
-    let nodes = request.nodes.join(", ");
-    if request.state == TakeOverState::Withdrawn {
-        format!("{by} asks the daemon of {nodes} for another attempt")
-    } else if by.is_empty() {
-        format!("the daemon of {nodes} is trying again")
-    } else {
-        format!("the daemon of {nodes} does not try again: {by}")
-    }
-}
-
-fn describe_node_pause(pause: &TakeOver) -> String {
-    let by = &pause.by;
-    let nodes = pause.nodes.join(", ");
-    match pause.state {
-        TakeOverState::Held => format!("automatic repair of {nodes} is paused by {by}"),
-        TakeOverState::Withdrawn => format!("{by} has resumed automatic repair of {nodes}"),
-        TakeOverState::Over => format!("the pause of {nodes} has expired"),
-    }
+/// The record of a take-over's new state.
+fn take_over_record(history: &IncidentHistory, at: Timestamp, take_over: TakeOver) -> Record {
+    let detail = describe_take_over(&take_over);
+    let event = Event::TakeOver(take_over.clone());
+    Record { take_over: Some(take_over), ..Record::of_event(at, DAEMON, history.generation, event, detail) }
 }
 
 fn describe_take_over(take_over: &TakeOver) -> String {
@@ -107,7 +102,7 @@ fn describe_take_over(take_over: &TakeOver) -> String {
 }
 
 /// The entry in `holds` that has the same kind and nodes as `take_over`, whatever its version.
-pub(super) fn present_version<'a>(holds: &'a Holds, take_over: &TakeOver) -> Option<&'a TakeOver> {
+fn present_version<'a>(holds: &'a Holds, take_over: &TakeOver) -> Option<&'a TakeOver> {
     holds.take_overs.iter().find(|entry| entry.kind == take_over.kind && entry.nodes == take_over.nodes)
 }
 
@@ -130,40 +125,31 @@ pub(super) fn why_paused(history: &IncidentHistory, plan: &Plan) -> Option<Strin
         plan.incident.nodes.contains(node) || plan.step().is_some_and(|step| step.nodes().contains(&&**node))
     };
     history.brake.clone().or_else(|| {
-        let (node, pause) = history.paused_nodes().find(|(node, _)| is_named(node))?;
-        Some(format!("for {node}, by {}", pause.by))
+        let node = history.paused_nodes().find(|node| is_named(node))?;
+        Some(format!("for {node}, by {}", pauses::describe(&history.pauses_of(Some(node.as_str())).in_force())))
     })
 }
 
-/// The record that pauses (`on`) or resumes the repairs of all nodes. Its version outranks every earlier one.
+/// The record that pauses (`on`) or resumes the repairs of all nodes, without a time limit.
 pub fn pause(history: &IncidentHistory, at: Timestamp, on: bool, why: String, by: Option<String>) -> Record {
-    let record = daemon_record(history, at, Phase::Brake, why);
-    let pause_version = Some(history.pause_version.saturating_add(1).max(record.at_ms()));
-    Record { on: Some(on), pause_version, by, ..record }
+    PauseOrder { on, why, by, ..PauseOrder::default() }.record(history, at)
 }
 
 /// The next version of the take-over of the fault that `record` is about. Returns `None` if it is about no fault.
 fn next_for_incident(history: &IncidentHistory, record: &Record, state: TakeOverState) -> Option<TakeOver> {
-    Some(next_version(history, record, state, record.kind?.as_str(), record.nodes.clone()))
+    Some(TakeOver {
+        version: next_version(history, record.at),
+        state,
+        kind: record.kind?.as_str().to_owned(),
+        nodes: record.nodes.clone(),
+        by: one_line(record.by.as_deref().unwrap_or("an operator"), MAX_NODE_ID_BYTES),
+    })
 }
 
-/// A take-over whose version is higher than every known one, so that it wins when daemons merge their holds.
-/// The operator and the time come from `record`.
-pub(super) fn next_version(
-    history: &IncidentHistory,
-    record: &Record,
-    state: TakeOverState,
-    kind: &str,
-    nodes: Vec<String>,
-) -> TakeOver {
+/// A version for a take-over or a retry that is higher than every known one, so that it wins when daemons merge them.
+pub(super) fn next_version(history: &IncidentHistory, at: Timestamp) -> u64 {
     let newest = history.take_overs.iter().map(|known| known.version).max().unwrap_or(0);
-    TakeOver {
-        version: newest.saturating_add(1).max(record.at_ms()),
-        state,
-        kind: kind.to_owned(),
-        nodes,
-        by: one_line(record.by.as_deref().unwrap_or("an operator"), MAX_NODE_ID_BYTES),
-    }
+    newest.saturating_add(1).max(u64::try_from(at.as_millisecond()).unwrap_or(0))
 }
 
 /// The records for an operator's take-over of the incident `id`. If the incident is not yet confirmed, they also open it.
@@ -194,7 +180,8 @@ pub fn take_over(
     } else {
         next_for_incident(history, &record, TakeOverState::Held)
     };
-    records.push(Record { take_over, ..record });
+    let event = take_over.clone().map(Event::TakeOver);
+    records.push(Record { take_over, event, ..record });
     records
 }
 

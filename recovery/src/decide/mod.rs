@@ -43,7 +43,7 @@ pub mod verify;
 use crate::audit::incident_history::{
     IncidentHistory, OpenIncident, START_WINDOW_MS, denial_text, parse_key,
 };
-use crate::audit::record::{DAEMON, Phase, Record};
+use crate::audit::record::{DAEMON, Event, Phase, Record};
 use crate::decide::disputed_nodes::DisputedNodes;
 use crate::decide::escalation::Denial;
 use crate::decide::plan::{Next, Plan, plan};
@@ -771,7 +771,7 @@ fn maintenance_record(round: &Round<'_>) -> Option<Record> {
     }
 
     let detail = if enabled { "the cluster is in maintenance" } else { "maintenance has ended" };
-    let record = Record::new(round.at, DAEMON, Phase::Config, round.generation, detail);
+    let record = Record::of_event(round.at, DAEMON, round.generation, Event::Maintenance, detail);
     Some(Record { maintenance: Some(enabled), ..record })
 }
 

@@ -1,31 +1,37 @@
 //! PURE. Pauses of automatic repair, for all nodes or for one.
 //!
-//! An *order* is an operator's request to pause or resume. Several operators can pause the same thing, and each then
-//! has a *share* of the pause, with its own reason and end.
+//! An *order* is an operator's request to pause or resume. Each operator has a [`Pause`] of their own, with its own
+//! reason and end, and repairs stay off while any pause is in force.
 //!
-//! All shares of a pause are stored and relayed as one text, which `Scope` reads and writes. For the pause of all nodes,
-//! that text is the pause's reason (`why`, or `brake` in the history). The pause of one node is stored as a take-over, and
-//! the text is in its field `by`.
+//! Every audit record here also has the *text* of the pauses, which is the form that earlier releases obey (see
+//! [`api::repair_orders::released_form`]). Both forms are in one line, so a crash can't separate them.
 //!
-//! A share is *nameless* if the text does not name its operator. That happens when one operator alone pauses all nodes,
-//! because the text is then just the reason. Only the daemon that took the order knows the name (`paused_by`).
+//! Invariant: the reply to an order tells of the other operators' pauses that the order ends or leaves in force.
 //!
-//! Invariant: the reply to an order names every other operator's share that the order ends or leaves in force.
-//!
-//! Invariant: if two daemons write the text of a pause at once, only one write survives. An order therefore counts as
-//! done only when the other daemons' text shows its effect ([`PauseReceipt::is_in_force`]).
+//! Invariant: an order can still be overwritten, by the same operator at another daemon or through an earlier release.
+//! It therefore counts as done only if it is still in force when the other daemons have confirmed it
+//! ([`PauseReceipt::is_in_force`]).
 //!
 //! Invariant: any daemon ends a pause whose time is up, by the nodes' clocks.
 
-mod shares;
+mod relayed;
 
-use super::holds::{daemon_record, next_version, pause, take_over_record};
-use crate::audit::incident_history::{IncidentHistory, NODE_PAUSE, paused_nodes};
-use crate::audit::record::{Phase, Record};
-use api::check_in::PauseEnds;
-use api::holds::{Holds, TakeOver, TakeOverState};
-use jiff::{SignedDuration, Timestamp};
-use shares::{Scope, Share};
+pub(super) use relayed::adopt;
+
+use super::holds::daemon_record;
+use crate::audit::incident_history::IncidentHistory;
+use crate::audit::record::{DAEMON, Event, Phase, Record};
+use api::name::{MAX_NODE_ID_BYTES, one_line};
+use api::repair_orders::released_form::{self, is_owned_by};
+use api::repair_orders::{MAX_PAUSE_BYTES, MAX_PAUSES, Pause, PauseSource, PauseText, Pauses};
+use jiff::{RoundMode, SignedDuration, Timestamp, TimestampRound, Unit};
+
+/// The most pauses that a reply or a record names one by one.
+const MAX_NAMED: usize = 10;
+/// The most pauses that the explanation of a plan names.
+const MAX_DESCRIBED: usize = 2;
+/// For how long after a pause has expired its operator's resume is taken to mean that pause, and nobody else's.
+const LATE_RESUME: SignedDuration = SignedDuration::from_hours(24);
 
 /// An operator's order to pause or resume repairs.
 #[derive(Debug, Clone, Default)]
@@ -38,302 +44,284 @@ pub struct PauseOrder {
     pub lasts: Option<SignedDuration>,
     /// The operator's reason.
     pub why: String,
-    /// The operator's name.
-    pub by: String,
+    /// The operator's name. `None` if the daemon gives the order itself.
+    pub by: Option<String>,
     /// The nodes' time minus this daemon's.
     pub clock_skew: SignedDuration,
+}
+
+/// Why an order to pause is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PauseRefusal {
+    /// The order would shorten this pause of the same operator.
+    #[error(
+        "automatic repair{} is paused already{}. That pause lasts longer; to replace it, resume first",
+        of_node(.longer.node.as_deref()), .longer
+    )]
+    OwnLastsLonger { longer: Pause },
+    #[error(
+        "your pause was not added: {count} pauses are in force, and the limit is {} pauses with {} KiB in all. \
+         Ask a colleague to resume; `holdfast repair status` lists them",
+        MAX_PAUSES, MAX_PAUSE_BYTES >> 10
+    )]
+    TooMany { count: usize },
+    #[error(
+        "your pause was not added: the nodes run an earlier release, which has no room for more pauses. Give the order \
+         to the daemon that took the others, or upgrade one node first"
+    )]
+    NoRoomInReleasedText,
+}
+
+fn of_node(node: Option<&str>) -> String {
+    node.map(|node| format!(" of {node}")).unwrap_or_default()
 }
 
 /// What the operator is told of an order that was carried out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PauseReceipt {
-    pub is_paused: bool,
-    /// What became of the other operators' shares, one sentence each.
+    /// What became of the other operators' pauses, one sentence each.
     pub notes: Vec<String>,
-    /// The node that the order concerns. `None` means all nodes.
-    node: Option<String>,
+    /// Whether the order is a resume that has ended nothing, because this daemon can't tell which pause is the operator's.
+    pub is_own_pause_hidden: bool,
     effect: Effect,
 }
 
 /// What an order has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Effect {
-    Added(Share),
-    Removed(Vec<Share>),
-}
-
-/// The shares of a pause after an order.
-struct SharesAfter {
-    /// The shares that are in force.
-    kept: Vec<Share>,
-    /// The shares of other operators that the order has ended.
-    ended: Vec<Share>,
+    Added(Pause),
+    Ended(Vec<Pause>),
 }
 
 impl PauseReceipt {
-    /// Whether `holds` still have the effect of the order. An order at another daemon may have overwritten it.
-    pub fn is_in_force(&self, holds: &Holds) -> bool {
-        let present = self.shares_in(holds);
+    /// Whether the order still has its effect, given the `pauses` that are in force now.
+    pub fn is_in_force(&self, pauses: &[Pause]) -> bool {
         match &self.effect {
-            Effect::Added(own) => present.iter().any(|share| share.is_like(own) && share.outlasts(own)),
-            Effect::Removed(ended) => {
-                let was_ended = |share: &Share| ended.iter().any(|other| share.is_like(other));
-                !present.iter().any(was_ended)
-            }
+            Effect::Added(own) => pauses.iter().any(|pause| {
+                pause.node == own.node && is_owned_by(pause, own.by.as_deref()) && pause.outlasts(own)
+            }),
+            Effect::Ended(ended) => !pauses.iter().any(|pause| ended.iter().any(|it| it.has_same_owner(pause))),
         }
-    }
-
-    /// Whether `holds` still pause the order's node, or all nodes if the order names none.
-    pub fn is_paused_in(&self, holds: &Holds) -> bool {
-        !self.shares_in(holds).is_empty()
-    }
-
-    fn shares_in(&self, holds: &Holds) -> Vec<Share> {
-        let Some(node) = &self.node else {
-            return holds.pause.why.as_ref().map(|text| Scope::All.read(text)).unwrap_or_default();
-        };
-        let pause = paused_nodes(&holds.take_overs).find(|(paused, _)| *paused == node);
-        pause.map(|(_, pause)| Scope::Node.read(&pause.by)).unwrap_or_default()
     }
 }
 
+/// What an order does to the pauses that it concerns.
+struct Outcome {
+    /// The operator's new record, which for a resume is that of an ended pause.
+    own: Pause,
+    /// The operator's earlier pause, which both a pause and a resume end.
+    replaced: Vec<Pause>,
+    /// The other operators' pauses that stay.
+    kept: Vec<Pause>,
+    /// The other operators' pauses that end.
+    ended: Vec<Pause>,
+    /// Whether the order is a resume of a pause that has expired already.
+    is_late_resume: bool,
+    /// Whether the order is a resume of a pause that may be hidden behind another daemon's summary.
+    is_own_pause_hidden: bool,
+}
+
 impl PauseOrder {
-    fn scope(&self) -> Scope {
-        if self.node.is_some() { Scope::Node } else { Scope::All }
+    fn own_pause(&self, version: u64, at: Timestamp) -> Pause {
+        // Earlier releases know no fractions of a second.
+        let whole_second = TimestampRound::new().smallest(Unit::Second).mode(RoundMode::Ceil);
+        let lasts = self.lasts.filter(|_| self.on);
+        let until = lasts.and_then(|lasts| at.checked_add(lasts + self.clock_skew).ok()?.round(whole_second).ok());
+
+        let mut pause = Pause::default();
+        pause.version = version;
+        pause.node.clone_from(&self.node);
+        pause.by = self.by.as_deref().map(|by| one_line(by, MAX_NODE_ID_BYTES));
+        pause.has_ended = !self.on;
+        pause.why = if self.on { self.why.clone() } else { String::new() };
+        pause.until = until;
+        pause
     }
 
-    /// The share that this order's operator would have. Its end is given by the nodes' clocks.
-    fn own_share(&self, at: Timestamp) -> Share {
-        let lasts = if self.on { self.lasts } else { None };
-        let until = lasts.and_then(|lasts| at.checked_add(lasts + self.clock_skew).ok());
-        Share::new(&self.by, &self.why, until)
-    }
+    fn outcome(&self, history: &IncidentHistory, at: Timestamp) -> Outcome {
+        let present = history.pauses_of(self.node.as_deref());
+        let now_ms = u64::try_from(at.as_millisecond()).unwrap_or(0);
+        let own = self.own_pause(present.highest_version().saturating_add(1).max(now_ms), at);
 
-    /// The present shares of the pause that this order concerns.
-    fn shares_in_force(&self, history: &IncidentHistory) -> Vec<Share> {
-        let Some(node) = &self.node else {
-            let mut all = history.brake.as_ref().map(|text| Scope::All.read(text)).unwrap_or_default();
-            // The first share may be nameless. If its order was given to this daemon, the history has the name.
-            if let (Some(first), Some(by)) = (all.first_mut(), &history.paused_by) {
-                first.by.get_or_insert_with(|| shares::name(by));
-            }
-            return all;
+        let (replaced, mut kept): (Vec<_>, Vec<_>) =
+            present.in_force().into_iter().partition(|pause| is_owned_by(pause, own.by.as_deref()));
+        let has_nothing_to_resume = !self.on && replaced.is_empty();
+        let is_late_resume = has_nothing_to_resume && self.has_just_expired(history, &own, at);
+
+        // Behind a summary, the operator's pause could end only with all the others. That takes a second resume.
+        let has_summary = kept.iter().any(|pause| pause.source == PauseSource::Summary);
+        let is_last_resume = |record: &Pause| {
+            record.has_same_owner(&own) && record.has_ended && record.version == present.text().version
         };
-        let pause = history.paused_nodes().find(|(paused, _)| *paused == node);
-        pause.map(|(_, pause)| Scope::Node.read(&pause.by)).unwrap_or_default()
+        let is_own_pause_hidden =
+            has_nothing_to_resume && has_summary && !history.pauses.records.iter().any(is_last_resume);
+
+        let mut ended = Vec::new();
+        if has_nothing_to_resume && !is_late_resume && !is_own_pause_hidden {
+            // A pause without a name may be this operator's, ordered through an earlier release. If there is none, the
+            // operator must mean the others' pauses.
+            let has_nameless = kept.iter().any(|pause| pause.by.is_none());
+            ended = kept.extract_if(.., |pause| pause.by.is_none() || !has_nameless).collect();
+        }
+        Outcome { own, replaced, kept, ended, is_late_resume, is_own_pause_hidden }
+    }
+
+    /// Whether the operator's last pause has expired recently, and they have not resumed since.
+    fn has_just_expired(&self, history: &IncidentHistory, own: &Pause, at: Timestamp) -> bool {
+        let now = at.checked_add(self.clock_skew).unwrap_or(at);
+        let last = history.pauses.records.iter().find(|record| record.has_same_owner(own));
+        let end = last.and_then(|record| record.until);
+        end.is_some_and(|end| end <= now && now.duration_since(end) < LATE_RESUME)
     }
 
     /// Why the order is refused, if it is.
-    pub fn conflict(&self, history: &IncidentHistory, at: Timestamp) -> Option<String> {
-        let own = self.own_share(at);
-        let present = self.shares_in_force(history);
-
-        // A new share goes last, and the last share must last longest. So it may not end before any present share.
-        if let Some(longer) = present.iter().find(|share| !own.outlasts(share)) {
-            let advice = if longer.by == own.by {
-                "That pause lasts longer; to replace it, resume first"
-            } else {
-                "That pause lasts longer; to share it, pause without --for"
-            };
-            return Some(self.refusal(longer, advice));
+    pub fn refusal(&self, history: &IncidentHistory, at: Timestamp) -> Option<PauseRefusal> {
+        if !self.on {
+            return None;
+        }
+        let Outcome { own, replaced, mut kept, .. } = self.outcome(history, at);
+        if let Some(longer) = replaced.iter().find(|earlier| !own.outlasts(earlier)) {
+            return Some(PauseRefusal::OwnLastsLonger { longer: longer.clone() });
         }
 
-        if self.on && !self.has_room_for(history, &own) {
-            let advice = "There is no room for yours beside that pause; ask its owner to keep it for you";
-            return Some(self.refusal(present.last()?, advice));
+        let mut others = history.pauses_in_force();
+        let count = others.len();
+        others.retain(|pause| !replaced.contains(pause));
+        let total_bytes = others.iter().map(Pause::json_bytes).sum::<usize>() + own.json_bytes();
+        if others.len() >= MAX_PAUSES || total_bytes > MAX_PAUSE_BYTES {
+            return Some(PauseRefusal::TooMany { count });
         }
-        None
-    }
 
-    /// Whether the text of the pause, with the share `own` added, can be made short enough for the nodes to relay.
-    fn has_room_for(&self, history: &IncidentHistory, own: &Share) -> bool {
-        let shares = self.shares_after(history, own).kept;
-        self.scope().shorten_to_fit(&shares).is_some()
-    }
-
-    /// The reply to an order that is refused because of the share `other`.
-    fn refusal(&self, other: &Share, advice: &str) -> String {
-        let of_node = self.node.as_ref().map(|node| format!(" of {node}")).unwrap_or_default();
-        // A share is displayed as ` by NAME: REASON`.
-        format!("automatic repair{of_node} is paused already{other}. {advice}")
-    }
-
-    /// Returns the shares that remain after this order, and the other operators' shares that the order ends.
-    fn shares_after(&self, history: &IncidentHistory, own: &Share) -> SharesAfter {
-        // Both a pause and a resume remove the operator's earlier share.
-        let mut others = self.shares_in_force(history);
-        let had_own_share = others.iter().any(|share| share.by == own.by);
-        others.retain(|share| share.by != own.by);
-
-        if self.on {
-            self.add_share(others, own)
-        } else if had_own_share {
-            SharesAfter { kept: others, ended: Vec::new() }
-        } else {
-            resume_without_own_share(others)
-        }
-    }
-
-    /// Adds the share `own` after the other operators' shares, and shortens the reasons if the text is too long.
-    fn add_share(&self, mut shares: Vec<Share>, own: &Share) -> SharesAfter {
-        // Replace a nameless share with the same reason: it is probably this order, given before at another daemon.
-        let ended = shares.extract_if(.., |share| share.by.is_none() && share.why == own.why).collect();
-        shares.push(own.clone());
-        let kept = self.scope().shorten_to_fit(&shares).unwrap_or(shares);
-        SharesAfter { kept, ended }
+        kept.push(own);
+        let has_room = history.pauses_of(self.node.as_deref()).has_room_for(&kept);
+        (!has_room).then_some(PauseRefusal::NoRoomInReleasedText)
     }
 
     /// What the operator is told, given the history before the order.
     pub fn receipt(&self, history: &IncidentHistory, at: Timestamp) -> PauseReceipt {
-        let own = self.own_share(at);
-        let SharesAfter { kept, ended } = self.shares_after(history, &own);
+        let Outcome { own, replaced, kept, ended, is_late_resume, is_own_pause_hidden } = self.outcome(history, at);
 
-        let mut notes = Vec::new();
-        let verb = if self.on { "replaces" } else { "has ended" };
-        for share in &ended {
-            notes.push(format!("this {verb} the pause{share}"));
+        let mut notes = sentences("this has ended the pause", &ended);
+        notes.extend(sentences(if self.on { "repair is already paused" } else { "repair is still paused" }, &kept));
+        if is_late_resume && !kept.is_empty() {
+            notes.push("your own pause had expired already, so this has ended nobody's".to_owned());
         }
-        let adverb = if self.on { "already" } else { "still" };
-        for share in kept.iter().filter(|share| share.by != own.by) {
-            notes.push(format!("repair is {adverb} paused{share}"));
+        if !self.on && self.node.is_some() {
+            notes.extend(sentences("repair of all nodes is still paused", &history.pauses_of(None).in_force()));
         }
 
-        let effect = if self.on {
-            // The new share is the last one. Take it from `kept`, where its reason may have been shortened.
-            Effect::Added(kept.last().cloned().unwrap_or(own))
-        } else {
-            let before = self.shares_in_force(history);
-            Effect::Removed(before.into_iter().filter(|share| !kept.contains(share)).collect())
-        };
-        PauseReceipt { is_paused: !kept.is_empty(), notes, node: self.node.clone(), effect }
+        let effect = if self.on { Effect::Added(own) } else { Effect::Ended([replaced, ended].concat()) };
+        PauseReceipt { notes, is_own_pause_hidden, effect }
     }
 
     /// The record that carries the order out.
     pub fn record(&self, history: &IncidentHistory, at: Timestamp) -> Record {
-        let own = self.own_share(at);
-        match &self.node {
-            None => self.record_for_all_nodes(history, at, &own),
-            Some(node) => self.record_for_node(history, at, &own, node),
-        }
-    }
-
-    fn record_for_all_nodes(&self, history: &IncidentHistory, at: Timestamp, own: &Share) -> Record {
-        let SharesAfter { mut kept, ended } = self.shares_after(history, own);
-
-        // If a pause has a single share, the API must return its reason exactly as the operator gave it. So make that
-        // share nameless, unless it would then be taken for another operator's.
-        if self.on && kept.len() == 1 && !self.was_begun_by_other_operator(history) {
-            kept[0].by = None;
+        let outcome = self.outcome(history, at);
+        let detail = self.detail(&outcome);
+        let Outcome { own, kept: mut pauses, .. } = outcome;
+        if self.on {
+            pauses.push(own.clone());
         }
 
-        // While the pause lasts, the record's detail is the text of the pause.
-        let is_paused = !kept.is_empty();
-        let detail = if is_paused {
-            Scope::All.write(&kept)
-        } else {
-            format!("{}{}", self.why, describe_ended(&ended))
-        };
-        Record { until: own.until, ..pause(history, at, is_paused, detail, Some(self.by.clone())) }
+        let present = history.pauses_of(self.node.as_deref());
+        let text = present.write(&pauses, own.version);
+        let mut changes = present.changes(&pauses, &text, own.version);
+        if !self.on {
+            // End the operator's pause even if this daemon knows of none: it may not have arrived here yet.
+            changes.records.retain(|record| !record.has_same_owner(&own));
+            changes.records.push(own.clone());
+        }
+
+        let record = text_record(history, at, &text, changes, self.by.as_deref(), detail);
+        Record { until: own.until, ..record }
     }
 
-    /// Whether all nodes are paused, and `paused_by` names another operator than this order's.
-    fn was_begun_by_other_operator(&self, history: &IncidentHistory) -> bool {
-        history.brake.is_some() && history.paused_by.as_ref().is_some_and(|name| *name != self.by)
-    }
+    /// The audit's words for the order.
+    fn detail(&self, outcome: &Outcome) -> String {
+        let Outcome { own, replaced, kept, ended, .. } = outcome;
+        let ended_text = sentences("; this ends the pause", ended).concat();
+        let Some(node) = &self.node else { return format!("{}{ended_text}", self.why) };
 
-    fn record_for_node(&self, history: &IncidentHistory, at: Timestamp, own: &Share, node: &str) -> Record {
-        let SharesAfter { kept, ended } = self.shares_after(history, own);
-        let is_paused = !kept.is_empty();
-        let text = Scope::Node.write(&kept);
-        let ended_text = describe_ended(&ended);
-
-        let detail = if self.on {
-            format!("paused automatic repair of {node}: {}{ended_text}", own.reason())
-        } else if is_paused {
-            format!("ended one pause of {node}, which is still paused by {text}")
-        } else if self.shares_in_force(history).is_empty() {
-            // Record the resume all the same: another daemon may have a pause that has not reached this one.
+        if self.on {
+            format!("paused automatic repair of {node}: {}", own.reason())
+        } else if !kept.is_empty() {
+            format!("ended one pause of {node}, which is still paused by {}", describe(kept))
+        } else if replaced.is_empty() && ended.is_empty() {
             format!("asked to resume automatic repair of {node}, which was not paused")
         } else {
             format!("resumed automatic repair of {node}{ended_text}")
-        };
-        let by = Some(self.by.clone());
-        let record = Record { by, until: own.until, ..daemon_record(history, at, Phase::Config, detail) };
-
-        // While the pause lasts, the take-over's `by` is the text of the pause. Afterwards it names who resumed repairs.
-        let state = if is_paused { TakeOverState::Held } else { TakeOverState::Withdrawn };
-        let mut take_over = next_version(history, &record, state, NODE_PAUSE, vec![node.to_owned()]);
-        if is_paused {
-            take_over.by = text;
         }
-        Record { take_over: Some(take_over), ..record }
     }
 }
 
-/// The effect of a resume by an operator whose name is on none of the `shares`.
+/// One sentence for each of the first pauses, and one that counts the rest. Each begins with `lead`.
+fn sentences(lead: &str, pauses: &[Pause]) -> Vec<String> {
+    let mut sentences = Vec::from_iter(pauses.iter().take(MAX_NAMED).map(|pause| format!("{lead}{pause}")));
+    if pauses.len() > MAX_NAMED {
+        sentences.push(format!("{lead} by {} more", pauses.len() - MAX_NAMED));
+    }
+    sentences
+}
+
+/// The words that follow "paused by" in a message, such as `ann: new disk; bob: upgrade; and 3 more`.
+pub fn describe(pauses: &[Pause]) -> String {
+    let describe_one =
+        |pause: &Pause| format!("{}: {}", pause.by.as_deref().unwrap_or("an operator"), pause.reason());
+    let mut parts = Vec::from_iter(pauses.iter().take(MAX_DESCRIBED).map(describe_one));
+    if pauses.len() > MAX_DESCRIBED {
+        parts.push(format!("and {} more", pauses.len() - MAX_DESCRIBED));
+    }
+    parts.join("; ")
+}
+
+/// The audit record that stores `changes` together with their new `text`. `by` is the operator who gave the order.
+fn text_record(
+    history: &IncidentHistory,
+    at: Timestamp,
+    text: &PauseText,
+    changes: Pauses,
+    by: Option<&str>,
+    detail: String,
+) -> Record {
+    let event = Event::Pauses(changes);
+    let mut record = match released_form::node_pause_entry(text, by) {
+        Some(entry) => {
+            Record { take_over: Some(entry), ..Record::of_event(at, DAEMON, history.generation, event, detail) }
+        }
+        // While all nodes are paused, the record's detail must be the text.
+        None => Record {
+            on: Some(text.text.is_some()),
+            pause_version: Some(text.version),
+            event: Some(event),
+            ..daemon_record(history, at, Phase::Brake, text.text.clone().unwrap_or(detail))
+        },
+    };
+    record.by = by.map(str::to_owned);
+    record
+}
+
+/// The records that end the pauses whose time is up.
 ///
-/// A nameless share may be this operator's, ordered at another daemon. So if there are nameless shares, only they end.
-/// Otherwise the operator must mean the other operators' shares, and all of them end.
-fn resume_without_own_share(mut shares: Vec<Share>) -> SharesAfter {
-    let nameless: Vec<Share> = shares.extract_if(.., |share| share.by.is_none()).collect();
-    if nameless.is_empty() {
-        SharesAfter { kept: Vec::new(), ended: shares }
-    } else {
-        SharesAfter { kept: shares, ended: nameless }
-    }
-}
-
-/// The words that an order's record appends for the other operators' shares that the order has ended.
-fn describe_ended(ended: &[Share]) -> String {
-    ended.iter().map(|share| format!("; this ends the pause{share}")).collect()
-}
-
-/// The end of each pause in `holds` that has a time limit.
-pub fn ends(holds: &Holds) -> PauseEnds {
-    // The last share of a pause lasts longest.
-    let end = |scope: Scope, text: &str| scope.read(text).last()?.until;
-
-    let mut ends = PauseEnds::default();
-    ends.all = holds.pause.why.as_ref().and_then(|text| end(Scope::All, text));
-    for (node, pause) in paused_nodes(&holds.take_overs) {
-        ends.nodes.extend(end(Scope::Node, &pause.by).map(|end| (node.clone(), end)));
-    }
-    ends
-}
-
-/// The records that end the shares whose time is up. A pause ends with its last share.
-///
-/// Each record has the version of its pause plus one, where an order would get the present time as its version. So the
-/// record can't lift a later pause that has not reached this daemon yet.
+/// Each change raises a version by one, where an order would get the present time as its version. So it can't lift a
+/// later pause that has not reached this daemon yet.
 pub(super) fn expire(history: &IncidentHistory, at: Timestamp, clock_skew: SignedDuration) -> Vec<Record> {
     let now = at.checked_add(clock_skew).unwrap_or(at);
+
     let mut records = Vec::new();
-
-    if let Some(text) = &history.brake
-        && let Some(rest) = shares_left_after_expiry(Scope::All, text, now)
-    {
-        let detail = if rest.is_empty() { "the pause has expired".into() } else { Scope::All.write(&rest) };
-        let on = Some(!rest.is_empty());
-        let pause_version = Some(history.pause_version + 1);
-        records.push(Record { on, pause_version, ..daemon_record(history, at, Phase::Brake, detail) });
-    }
-
-    for (_, pause) in history.paused_nodes() {
-        let Some(rest) = shares_left_after_expiry(Scope::Node, &pause.by, now) else { continue };
-        let mut next = TakeOver { version: pause.version + 1, ..pause.clone() };
-        if rest.is_empty() {
-            next.state = TakeOverState::Over;
-        } else {
-            next.by = Scope::Node.write(&rest);
+    for node in history.paused_scopes() {
+        let present = history.pauses_of(node);
+        let (expired, rest): (Vec<_>, Vec<_>) =
+            present.in_force().into_iter().partition(|pause| pause.has_expired(now));
+        if expired.is_empty() {
+            continue;
         }
-        records.push(take_over_record(history, at, next));
+
+        let text = present.write(&rest, present.text().version.saturating_add(1));
+        let mut detail = format!("the pause{} has expired", of_node(node));
+        if !rest.is_empty() {
+            detail = format!("one pause{} has expired; it is still paused by {}", of_node(node), describe(&rest));
+        }
+        records.push(text_record(history, at, &text, present.changes(&rest, &text, 0), None, detail));
     }
     records
-}
-
-/// The shares in the text of a pause that have not expired. Returns `None` if no share has expired, so nothing changes.
-fn shares_left_after_expiry(scope: Scope, text: &str, now: Timestamp) -> Option<Vec<Share>> {
-    let (expired, rest): (Vec<Share>, Vec<Share>) =
-        scope.read(text).into_iter().partition(|share| share.is_over(now));
-    if expired.is_empty() { None } else { Some(rest) }
 }

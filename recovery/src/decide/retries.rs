@@ -3,10 +3,8 @@
 //! A daemon *guards* the nodes that it can start. Only the guarding daemon can have given up on starting a node, so any
 //! other daemon passes the order on in a *request*.
 //!
-//! A *take-over* is an operator's order to leave a fault alone. Nodes of every Holdfast version relay the list of
-//! take-overs between the daemons. So a request travels as an *entry* of that list, with a kind such as `retry:deadlock`.
-//! The guarding daemon answers by writing the next version of that entry. An older daemon never answers, so the order
-//! counts as not carried out.
+//! The nodes relay the request, which is a [`Retry`]. The guarding daemon answers by writing its next version. A daemon
+//! that is too old never answers, so the order counts as not carried out.
 //!
 //! Invariant: a request concerns one fault, and ends no take-over. The requesting daemon has already ended the
 //! take-over that its operator meant, so any remaining take-over belongs to another operator who is still at work.
@@ -16,29 +14,16 @@
 //!
 //! An *obstacle* is a reason why a daemon takes no step even after such an order.
 
-use super::PlanView;
-use super::holds::{self, daemon_record, next_version, take_over_record};
 use super::step::Gate;
-use crate::audit::incident_history::{IncidentHistory, covers};
-use crate::audit::record::{Phase, Record};
-use api::holds::{Holds, TakeOver, TakeOverState};
+use super::{PlanView, holds, pauses};
+use crate::audit::incident_history::{IncidentHistory, covers, may_be_same_fault};
+use crate::audit::record::{DAEMON, Event, Record};
 use api::name::{MAX_NODE_ID_BYTES, one_line};
+use api::repair_orders::{Retry, RetryState, released_form};
 use jiff::Timestamp;
 use triage::{Cause, FaultKind};
 
-/// The prefix of a request's `kind`. The kind of the fault follows it. The request's `state` and `by` mean:
-///
-/// - `Withdrawn`: the request is open, and `by` names the operator.
-/// - `Over`: the request is closed, and `by` says why nothing is tried. An empty `by` means that the daemon tries
-///   again.
-const RETRY: &str = "retry:";
-
 const NO_SUCH_FAULT: &str = "it sees no fault of that kind on that node; give the order at that daemon";
-
-/// The kind of fault that a request is about. None if the entry is no request.
-pub(super) fn requested_kind(entry: &TakeOver) -> Option<&str> {
-    entry.kind.strip_prefix(RETRY)
-}
 
 /// Why this daemon takes no step for the plan, even with a fresh count of attempts.
 pub fn obstacle(history: &IncidentHistory, plan: &PlanView) -> Option<String> {
@@ -46,8 +31,9 @@ pub fn obstacle(history: &IncidentHistory, plan: &PlanView) -> Option<String> {
     if let Some(why) = &history.brake {
         return Some(format!("automatic repair is paused: {why}"));
     }
-    if let Some((node, pause)) = history.paused_nodes().find(|(node, _)| plan.nodes.contains(node)) {
-        return Some(format!("automatic repair of {node} is paused by {}", pause.by));
+    if let Some(node) = history.paused_nodes().find(|node| plan.nodes.contains(node)) {
+        let operators = pauses::describe(&history.pauses_of(Some(node.as_str())).in_force());
+        return Some(format!("automatic repair of {node} is paused by {operators}"));
     }
 
     // The plan waits for nothing but this order.
@@ -66,24 +52,31 @@ pub fn obstacle(history: &IncidentHistory, plan: &PlanView) -> Option<String> {
     is_blocked.then(|| plan.why.clone())
 }
 
-/// The record that asks the daemon which guards `node` for another attempt at its fault of this kind.
-pub fn request(history: &IncidentHistory, at: Timestamp, kind: FaultKind, node: &str, by: &str) -> Record {
-    // This record is never written. It only passes the operator and the time to `next_version`.
-    let order = Record { by: Some(by.to_owned()), ..daemon_record(history, at, Phase::Config, "") };
-    let kind = format!("{RETRY}{kind}");
-    let request = next_version(history, &order, TakeOverState::Withdrawn, &kind, vec![node.to_owned()]);
-    take_over_record(history, at, request)
+/// The request that the daemon which guards `node` makes another attempt at its fault of this kind.
+pub fn request(history: &IncidentHistory, at: Timestamp, kind: FaultKind, node: &str, by: &str) -> Retry {
+    Retry {
+        version: holds::next_version(history, at),
+        kind: kind.as_str().to_owned(),
+        node: node.to_owned(),
+        state: RetryState::Asked { by: one_line(by, MAX_NODE_ID_BYTES) },
+    }
 }
 
-/// The record that closes a request. `obstacle` is why nothing is tried.
-pub fn close(history: &IncidentHistory, at: Timestamp, request: &TakeOver, obstacle: Option<&str>) -> Record {
-    let answer = TakeOver {
-        version: request.version + 1,
-        state: TakeOverState::Over,
-        by: one_line(obstacle.unwrap_or_default(), MAX_NODE_ID_BYTES),
-        ..request.clone()
+/// The record of a request's new state.
+pub fn record(history: &IncidentHistory, at: Timestamp, retry: Retry) -> Record {
+    let node = &retry.node;
+    let detail = match &retry.state {
+        RetryState::Asked { by } => format!("{by} asks the daemon of {node} for another attempt"),
+        RetryState::Trying => format!("the daemon of {node} is trying again"),
+        RetryState::Refused { why } => format!("the daemon of {node} does not try again: {why}"),
     };
-    take_over_record(history, at, answer)
+    let take_over = Some(released_form::retry_entry(&retry));
+    Record { take_over, ..Record::of_event(at, DAEMON, history.generation, Event::Retry(retry), detail) }
+}
+
+/// The record that closes a request with the answer `state`.
+pub fn close(history: &IncidentHistory, at: Timestamp, request: &Retry, state: RetryState) -> Record {
+    record(history, at, Retry { version: request.version + 1, state, ..request.clone() })
 }
 
 /// The records with which a daemon carries out and answers the open requests for the nodes that it guards.
@@ -93,34 +86,30 @@ pub fn serve(
     guarded_nodes: &[String],
     plans: &[PlanView],
 ) -> Vec<Record> {
-    let is_open = |entry: &&TakeOver| entry.state == TakeOverState::Withdrawn;
-    let is_ours = |request: &&TakeOver| request.nodes.iter().all(|node| guarded_nodes.contains(node));
-
     let mut records = Vec::new();
-    for request in history.take_overs.iter().filter(is_open).filter(is_ours) {
-        if let Some(kind) = requested_kind(request) {
-            records.extend(serve_request(history, at, request, kind, plans));
+    for request in history.retries().filter(|request| guarded_nodes.contains(&request.node)) {
+        if let RetryState::Asked { by } = &request.state {
+            records.extend(serve_request(history, at, &request, by, plans));
         }
     }
     records
 }
 
-/// The records that retry the plans which one request means, and then close the request. `kind` is the kind of fault
-/// that the request names.
+/// The records that retry the plans which the operator `by` means with a request, and then close the request.
 ///
 /// The request succeeds if any of those plans has no obstacle. Otherwise the answer is the last plan's obstacle, or that
 /// there is no such plan.
 fn serve_request(
     history: &IncidentHistory,
     at: Timestamp,
-    request: &TakeOver,
-    kind: &str,
+    request: &Retry,
+    by: &str,
     plans: &[PlanView],
 ) -> Vec<Record> {
-    // Two daemons may diagnose one silent node differently (a crash or a partition, say). `covers` allows for that,
-    // so the request is matched with the plans as if it were a take-over.
-    let fault = TakeOver { kind: kind.to_owned(), ..request.clone() };
-    let is_meant = |plan: &&PlanView| plan.nodes == fault.nodes && covers(&fault, plan.kind, &plan.nodes);
+    let kind = FaultKind::parse(&request.kind);
+    let is_meant = |plan: &&PlanView| {
+        plan.nodes == [request.node.as_str()] && kind.is_some_and(|kind| may_be_same_fault(kind, plan.kind))
+    };
 
     let mut records = Vec::new();
     let mut is_trying = false;
@@ -131,15 +120,15 @@ fn serve_request(
             continue;
         }
 
-        records.extend(holds::retry(history, at, &plan.id, &request.by).into_iter().flatten());
+        records.extend(holds::retry(history, at, &plan.id, by).into_iter().flatten());
         match obstacle(history, plan) {
             Some(why) => last_obstacle = why,
             None => is_trying = true,
         }
     }
 
-    let why_not = if is_trying { None } else { Some(last_obstacle.as_str()) };
-    records.push(close(history, at, request, why_not));
+    let state = if is_trying { RetryState::Trying } else { RetryState::Refused { why: last_obstacle } };
+    records.push(close(history, at, request, state));
     records
 }
 
@@ -150,19 +139,8 @@ fn operator_at_work<'a>(history: &'a IncidentHistory, plan: &PlanView) -> Option
     held.map(|held| held.by.as_str()).or(is_acknowledged.then_some("an operator"))
 }
 
-/// The answer of the daemon that guards the node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
-    Trying,
-    /// It does not try, for this reason.
-    Blocked(String),
-}
-
-/// The answer to a request. Returns `None` until `holds` contain the closed request.
-pub fn answer(holds: &Holds, request: &TakeOver) -> Option<Answer> {
-    let entry = holds::present_version(holds, request)?;
-    if entry.state != TakeOverState::Over {
-        return None;
-    }
-    Some(if entry.by.is_empty() { Answer::Trying } else { Answer::Blocked(entry.by.clone()) })
+/// The present state of a request, among the `known` ones.
+pub fn state_of<'a>(known: &'a [Retry], request: &Retry) -> Option<&'a RetryState> {
+    let present = known.iter().find(|retry| retry.kind == request.kind && retry.node == request.node)?;
+    Some(&present.state)
 }

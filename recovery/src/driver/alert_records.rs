@@ -2,7 +2,7 @@
 //! delays no alert.
 
 use super::Driver;
-use crate::audit::record::{DAEMON, Phase, Record};
+use crate::audit::record::{Event, Record};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use tokio::sync::Notify;
@@ -46,7 +46,7 @@ impl Driver {
             let record = Record {
                 incident: alert.incident.clone(),
                 alert: Some(Box::new(alert.clone())),
-                ..self.new_record(DAEMON, Phase::Config, alert.to_string())
+                ..self.event_record(Event::Alert, alert.to_string())
             };
             if self.write(record).is_err() {
                 self.shared.alert_records.waiting.lock().push_front(alert);

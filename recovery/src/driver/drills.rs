@@ -3,7 +3,7 @@
 
 use super::Driver;
 use crate::act::alert_path::WAKE_UP;
-use crate::audit::record::{DAEMON, Phase, Record};
+use crate::audit::record::{Event, Phase, Record};
 use crate::decide::deferral::{DeferralEnd, DeferralState};
 use crate::decide::step::Outcome;
 use api::drill::Drill;
@@ -24,10 +24,9 @@ impl Driver {
         self.shared.test_alert.replace(self.drill.clone().filter(Drill::is_page));
         let Some(drill) = &self.drill else { return };
 
-        // The record uses `Phase::Config`, because an older daemon would take a new phase for a damaged audit.
         let record = Record {
             drill: Some(drill.id.clone()),
-            ..self.new_record(DAEMON, Phase::Config, drill.to_string())
+            ..self.event_record(Event::Drill, drill.to_string())
         };
         if let Err(error) = self.write(record) {
             program::passing!(error, %error, "the audit can't be written");

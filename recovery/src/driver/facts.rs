@@ -16,7 +16,7 @@ impl Driver {
         facts.start_commands = self.actuators.start_commands();
         facts.repairs = published.repairs.iter().map(|(repair, _)| repair.clone()).collect();
         facts.last_words = last_words.to_vec();
-        facts.paused_nodes = self.audit.history().paused_nodes().map(|(node, _)| node.clone()).collect();
+        facts.paused_nodes = self.audit.history().paused_nodes().cloned().collect();
         facts.crashes = self.crashes.report();
         facts.pods = self.actuators.pods().report(std::time::Instant::now());
         facts.changes = published.changes.report();

@@ -9,6 +9,7 @@ use crate::decide::pauses::{PauseOrder, PauseReceipt};
 use crate::decide::{holds, retries};
 use crate::error::RecoveryError;
 use api::holds::TakeOver;
+use api::repair_orders::{Retry, RetryState};
 use jiff::Timestamp;
 use tokio::sync::oneshot;
 
@@ -23,7 +24,7 @@ pub enum Command {
     /// Reset a fault's count of attempts, and end its take-over. The reply is `None` if the fault is unknown.
     Retry { id: String, by: String, reply: oneshot::Sender<Result<Option<RetryReceipt>, String>> },
     /// Close a request for another attempt that no daemon has answered.
-    CloseRequest(TakeOver),
+    CloseRequest(Retry),
 }
 
 /// What a daemon has done about an order to try again.
@@ -36,7 +37,7 @@ pub struct RetryReceipt {
     /// Whether this daemon had given up on the repair. If so, the order needs no other daemon to take effect.
     pub had_given_up: bool,
     /// The request that passes the order on to the daemon that can start the node.
-    pub request: Option<TakeOver>,
+    pub request: Option<Retry>,
 }
 
 fn take_overs_in(records: &[Record]) -> Vec<TakeOver> {
@@ -73,7 +74,8 @@ impl Driver {
         order.clock_skew = self.observer.clock_skew.agreed.unwrap_or_default();
 
         let history = self.audit.history();
-        if let Some(refusal) = self.unknown_node_refusal(&order).or_else(|| order.conflict(history, now)) {
+        let conflict = || order.refusal(history, now).map(|refusal| refusal.to_string());
+        if let Some(refusal) = self.unknown_node_refusal(&order).or_else(conflict) {
             return Ok(Err(refusal));
         }
 
@@ -88,7 +90,7 @@ impl Driver {
     fn unknown_node_refusal(&self, order: &PauseOrder) -> Option<String> {
         let node = order.node.as_ref()?;
         let nodes = self.relay.nodes.borrow();
-        let is_paused = self.audit.history().paused_nodes().any(|(paused, _)| paused == node);
+        let is_paused = self.audit.history().paused_nodes().any(|paused| paused == node);
         if nodes.contains_key(node) || is_paused {
             return None;
         }
@@ -121,11 +123,13 @@ impl Driver {
     }
 
     /// Closes a request whose answer has not come in time.
-    fn close_unanswered(&mut self, request: &TakeOver, now: Timestamp) {
+    fn close_unanswered(&mut self, request: &Retry, now: Timestamp) {
         // If the audit no longer has this version of the request, an answer or a newer request has replaced it.
         let history = self.audit.history();
-        if history.take_overs.contains(request) {
-            let record = retries::close(history, now, request, Some("it did not answer in time"));
+        let is_open = history.retries().any(|known| known == *request);
+        if is_open {
+            let state = RetryState::Refused { why: "it did not answer in time".to_owned() };
+            let record = retries::close(history, now, request, state);
             // The error can be ignored: if the audit can't be written, the next round reports that.
             let _ = self.write(record);
         }
@@ -150,9 +154,9 @@ impl Driver {
             && let [node] = &plan.nodes[..]
             && self.is_guarded_elsewhere(node)
         {
-            let record = retries::request(self.audit.history(), now, plan.kind, node, by);
-            receipt.request.clone_from(&record.take_over);
-            self.write(record)?;
+            let request = retries::request(self.audit.history(), now, plan.kind, node, by);
+            self.write(retries::record(self.audit.history(), now, request.clone()))?;
+            receipt.request = Some(request);
         }
         Ok(Some(receipt))
     }

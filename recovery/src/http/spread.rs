@@ -11,12 +11,13 @@
 use super::{Api, Refusal, refuse, send};
 use crate::decide::holds::overruled_by;
 use crate::decide::pauses::{PauseOrder, PauseReceipt};
-use crate::decide::retries::{self, Answer};
+use crate::decide::retries;
 use crate::driver::{Command, RetryReceipt};
 use crate::status::{Confirmations, HoldsPart, PublishedStatus};
 use api::ErrorCode;
 use api::holds::{Holds, TakeOver, TakeOverState};
 use api::name::{MAX_REASON_CHARS, one_line};
+use api::repair_orders::{Retry, RetryState};
 use program::shell_word;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -86,12 +87,12 @@ async fn wait_for_spread(
     api: &Api,
     part: HoldsPart,
     deadline: Instant,
-    is_in_force: impl Fn(&Holds) -> bool,
+    is_in_force: impl Fn(&PublishedStatus) -> bool,
 ) -> Option<Spread> {
     loop {
         let spread = {
             let published = api.shared.published.read();
-            if !is_in_force(&published.holds) {
+            if !is_in_force(&published) {
                 return None;
             }
             Spread::from_status(&published, part)
@@ -114,10 +115,17 @@ pub(super) async fn pause(api: &Api, order: PauseOrder) -> Result<OrderAnswer, R
     let mut deadline = began + SPREAD_LIMIT;
     loop {
         let receipt = give_pause(api, order.clone()).await?;
-        let is_in_force = |holds: &Holds| receipt.is_in_force(holds) || has_expired();
+        if receipt.is_own_pause_hidden {
+            return Err(conflict(
+                "repairs stay paused: the nodes run an earlier release, so this daemon knows several operators' pauses \
+                 only as one. Resume at the daemon that took the last of them, or resume here again to end them all",
+            ));
+        }
+
+        let is_in_force = |published: &PublishedStatus| receipt.is_in_force(&published.pauses_in_force) || has_expired();
         if let Some(spread) = wait_for_spread(api, part, deadline, is_in_force).await {
             // After a resume, another operator's pause may still be in force.
-            let is_paused = order.on || receipt.is_paused_in(&api.shared.published.read().holds);
+            let is_paused = order.on || api.shared.published.read().is_paused(order.node.as_deref());
             let mut answer = OrderAnswer::default();
             answer.on = Some(is_paused);
             answer.node.clone_from(&order.node);
@@ -168,9 +176,8 @@ fn answer_about(id: String, result: &str) -> OrderAnswer {
 /// Waits for the `written` take-overs to reach the other daemons. Refuses if another operator's order overrules one.
 async fn wait_for_take_overs(api: &Api, written: &[TakeOver], deadline: Instant) -> Result<Spread, Refusal> {
     let overruling_order = |holds: &Holds| written.iter().find_map(|own| overruled_by(holds, own)).cloned();
-    if let Some(spread) =
-        wait_for_spread(api, HoldsPart::TakeOvers, deadline, |holds| overruling_order(holds).is_none()).await
-    {
+    let is_in_force = |published: &PublishedStatus| overruling_order(&published.holds).is_none();
+    if let Some(spread) = wait_for_spread(api, HoldsPart::TakeOvers, deadline, is_in_force).await {
         return Ok(spread);
     }
 
@@ -218,16 +225,16 @@ pub(super) async fn retry(api: &Api, id: String, by: String) -> Result<OrderAnsw
 }
 
 /// Waits for the answer of the daemon that guards the node. Returns why that daemon does not try again.
-async fn ask_guarding_daemon(api: Api, request: TakeOver, deadline: Instant) -> Option<String> {
-    let node = request.nodes.concat();
+async fn ask_guarding_daemon(api: Api, request: Retry, deadline: Instant) -> Option<String> {
+    let node = request.node.clone();
     while Instant::now() < deadline {
-        let answer = retries::answer(&api.shared.published.read().holds, &request);
+        let answer = retries::state_of(&api.shared.published.read().retries, &request).cloned();
         match answer {
-            Some(Answer::Trying) => return None,
-            Some(Answer::Blocked(why)) => {
+            Some(RetryState::Trying) => return None,
+            Some(RetryState::Refused { why }) => {
                 return Some(format!("the daemon on the host of {node} says: {why}"));
             }
-            None => tokio::time::sleep(POLL_INTERVAL).await,
+            Some(RetryState::Asked { .. }) | None => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 

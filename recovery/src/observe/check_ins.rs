@@ -103,10 +103,15 @@ fn brings_new_hold_or_maintenance(
     let Some(answer) = answer else { return false };
     let holds = answer.holds();
 
-    let is_unknown = !published.holds.includes(&holds) || answer.maintenance != published.maintenance;
-    let is_repeated = previous
-        .is_some_and(|previous| previous.holds() == holds && previous.maintenance == answer.maintenance);
-    is_unknown && !is_repeated
+    let is_repeated = previous.is_some_and(|previous| {
+        previous.holds() == holds && previous.pauses == answer.pauses && previous.maintenance == answer.maintenance
+    });
+    if is_repeated {
+        return false;
+    }
+
+    let has_new_pause = answer.pauses.as_ref().is_some_and(|pauses| !published.pauses.includes(pauses));
+    has_new_pause || !published.holds.includes(&holds) || answer.maintenance != published.maintenance
 }
 
 /// Whether a check-in suggests that something is wrong. `None` stands for a check-in that got no answer.

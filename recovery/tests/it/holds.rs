@@ -6,7 +6,7 @@ use api::holds::TakeOverState;
 use jiff::{SignedDuration, Timestamp};
 use recovery::audit::record::{DAEMON, Phase, Record};
 use recovery::decide::holds;
-use recovery::decide::pauses::PauseOrder;
+use recovery::decide::pauses::{PauseOrder, PauseRefusal};
 use recovery::decide::step::Lease;
 use recovery::observe::observation::{NodeView, Observation, ProcessState};
 use triage::{Cause, FaultKind};
@@ -31,7 +31,7 @@ fn calm() -> Observation {
 fn told_of_a_take_over(kind: FaultKind) -> Daemon {
     let (mut first, mut second) = (Daemon::repairing(), Daemon::repairing());
     first.write(holds::take_over(&first.history, at(1), "elsewhere", (kind, None, vec!["n2".into()]), "ada"));
-    second.write(holds::adopt(&second.history, &first.history.holds(), at(1)));
+    second.write(holds::adopt(&second.history, &first.relayed(), at(1)));
     second.restarted()
 }
 
@@ -87,16 +87,16 @@ fn a_resume_lifts_a_pause_that_an_earlier_release_stored_at_the_end_of_the_range
         daemon.write([Record { on: Some(true), pause_version: Some(i64::MAX as u64), ..stored.clone() }]);
     }
     first.write([holds::pause(&first.history, at(2), false, "looked".into(), None)]);
-    second.write(holds::adopt(&second.history, &first.history.holds(), at(2)));
+    second.write(holds::adopt(&second.history, &first.relayed(), at(2)));
     assert_eq!(second.history.brake, None);
     let mut of_an_old_node = first.history.holds();
     of_an_old_node.pause = api::service::RepairPause { version: i64::MAX as u64, why: Some("test".into()) };
-    assert!(holds::adopt(&second.history, &of_an_old_node, at(3)).is_empty());
+    assert!(holds::adopt(&second.history, &of_an_old_node.into(), at(3)).is_empty());
 }
 
 fn pause_order(node: Option<&str>, seconds: Option<i64>) -> PauseOrder {
     let (node, lasts) = (node.map(str::to_owned), seconds.map(SignedDuration::from_secs));
-    PauseOrder { on: true, node, lasts, why: "disk swap".into(), by: "ada".into(), ..PauseOrder::default() }
+    PauseOrder { on: true, node, lasts, why: "disk swap".into(), by: Some("ada".into()), ..PauseOrder::default() }
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn the_pause_of_one_node_binds_every_daemon_for_that_node_alone_until_it_is_resu
     for (node, is_held) in [("n2", true), ("n3", false)] {
         let (mut first, mut second) = (Daemon::repairing(), Daemon::repairing());
         first.write([pause_order(Some(node), None).record(&first.history, at(1))]);
-        second.write(holds::adopt(&second.history, &first.history.holds(), at(1)));
+        second.write(holds::adopt(&second.history, &first.relayed(), at(1)));
         let mut second = second.restarted();
         second.watch(2..300, &calm());
         let decision = second.watch(300..303, &hung());
@@ -113,7 +113,7 @@ fn the_pause_of_one_node_binds_every_daemon_for_that_node_alone_until_it_is_resu
             assert!(decision.plans[0].why.contains("paused: for n2, by ada: disk swap"), "{decision:?}");
             let resume = PauseOrder { on: false, ..pause_order(Some(node), None) };
             first.write([resume.record(&first.history, at(303))]);
-            second.write(holds::adopt(&second.history, &first.history.holds(), at(303)));
+            second.write(holds::adopt(&second.history, &first.relayed(), at(303)));
             second.watch(303..306, &hung());
         }
         assert_eq!(second.steps[0], "restart the process of n2");
@@ -125,13 +125,13 @@ fn a_pause_ends_at_its_time_for_every_daemon_also_after_a_restart() {
     for node in [None, Some("n2")] {
         let (mut first, mut second) = (Daemon::repairing(), Daemon::repairing());
         first.write([pause_order(node, Some(60)).record(&first.history, at(1))]);
-        second.write(holds::adopt(&second.history, &first.history.holds(), at(1)));
+        second.write(holds::adopt(&second.history, &first.relayed(), at(1)));
         let mut first = first.restarted();
         first.watch(2..61, &hung());
         assert!(first.steps.is_empty(), "{node:?}");
         first.watch(61..63, &hung());
         assert_eq!(first.steps, ["restart the process of n2"], "{node:?}");
-        second.write(holds::adopt(&second.history, &first.history.holds(), at(63)));
+        second.write(holds::adopt(&second.history, &first.relayed(), at(63)));
         assert_eq!((&second.history.brake, second.history.paused_nodes().count()), (&None, 0));
     }
 }
@@ -143,11 +143,11 @@ fn the_end_of_a_pause_does_not_lift_a_later_one() {
         first.write([pause_order(node, Some(60)).record(&first.history, at(1))]);
         second.write([pause_order(node, None).record(&second.history, at(30))]);
         if is_heard {
-            first.write(holds::adopt(&first.history, &second.history.holds(), at(30)));
+            first.write(holds::adopt(&first.history, &second.relayed(), at(30)));
         }
         first.watch(31..100, &calm());
-        second.write(holds::adopt(&second.history, &first.history.holds(), at(100)));
-        first.write(holds::adopt(&first.history, &second.history.holds(), at(100)));
+        second.write(holds::adopt(&second.history, &first.relayed(), at(100)));
+        first.write(holds::adopt(&first.history, &second.relayed(), at(100)));
         for daemon in [&mut first, &mut second] {
             daemon.watch(100..110, &hung());
             assert!(daemon.steps.is_empty(), "{node:?}, heard: {is_heard}");
@@ -156,30 +156,30 @@ fn the_end_of_a_pause_does_not_lift_a_later_one() {
 }
 
 #[test]
-fn a_pause_with_an_end_can_extend_a_pause_but_not_shorten_it() {
+fn an_operator_can_extend_their_pause_but_not_shorten_it() {
     for node in [None, Some("n2")] {
         for (present, refused) in [(None, true), (Some(600), true), (Some(30), false)] {
             let mut daemon = Daemon::repairing();
-            assert_eq!(pause_order(node, Some(60)).conflict(&daemon.history, at(1)), None);
+            assert_eq!(pause_order(node, Some(60)).refusal(&daemon.history, at(1)), None);
             daemon.write([pause_order(node, present).record(&daemon.history, at(1))]);
-            let conflict = pause_order(node, Some(60)).conflict(&daemon.history, at(2));
+            let conflict = pause_order(node, Some(60)).refusal(&daemon.history, at(2));
             assert_eq!(
-                conflict.is_some_and(|why| why.contains("disk swap")),
+                matches!(conflict, Some(PauseRefusal::OwnLastsLonger { .. })),
                 refused,
                 "{node:?} {present:?}"
             );
-            assert_eq!(pause_order(node, None).conflict(&daemon.history, at(2)), None);
-            assert_eq!(pause_order(Some("n3"), Some(60)).conflict(&daemon.history, at(2)), None);
+            assert_eq!(pause_order(node, None).refusal(&daemon.history, at(2)), None);
+            assert_eq!(pause_order(Some("n3"), Some(60)).refusal(&daemon.history, at(2)), None);
         }
     }
 }
 
 /// Gives an order as `by`, and returns what that operator is told.
 fn order_as(daemon: &mut Daemon, by: &str, order: PauseOrder) -> String {
-    let order = PauseOrder { by: by.into(), why: format!("work of {by}"), ..order };
+    let order = PauseOrder { by: Some(by.into()), why: format!("work of {by}"), ..order };
     let receipt = order.receipt(&daemon.history, at(1));
     daemon.write([order.record(&daemon.history, at(1))]);
-    assert_eq!(receipt.is_paused, is_paused(daemon));
+    assert!(receipt.is_in_force(&daemon.history.pauses_in_force()));
     receipt.notes.join("\n")
 }
 
@@ -190,7 +190,7 @@ fn is_paused(daemon: &Daemon) -> bool {
 /// A new daemon that has heard of the holds of `other`.
 fn told_by(other: &Daemon) -> Daemon {
     let mut daemon = Daemon::repairing();
-    daemon.write(holds::adopt(&daemon.history, &other.history.holds(), at(1)));
+    daemon.write(holds::adopt(&daemon.history, &other.relayed(), at(1)));
     daemon
 }
 
@@ -240,13 +240,4 @@ fn another_daemon_ends_each_part_of_a_pause_on_time_whatever_its_own_clock_says(
         second.watch(ahead + 61..ahead + 63, &seen);
         assert_eq!(second.steps, ["restart the process of n2"]);
     }
-}
-
-#[test]
-fn a_pause_that_does_not_fit_beside_another_is_refused() {
-    let mut daemon = Daemon::repairing();
-    order_as(&mut daemon, "ada@desk (not logged in)", pause_order(Some("n2"), Some(60)));
-    let order = PauseOrder { by: "bob@desk (not logged in)".into(), ..pause_order(Some("n2"), Some(90)) };
-    let why = order.conflict(&daemon.history, at(2)).unwrap();
-    assert!(why.contains("paused already by ada@desk") && why.contains("no room"), "{why}");
 }

@@ -3,13 +3,14 @@
 use crate::sample::{dead, found, look, stopped, well};
 use crate::simulated::Daemon;
 use api::check_in::CheckInAnswer;
+use api::repair_orders::{Retry, RetryState};
 use api::service::{CheckIn, DaemonContact};
 use api::witness::DaemonState;
 use jiff::{SignedDuration, Timestamp};
 use recovery::audit::incident_history::IncidentHistory;
 use recovery::decide::holds;
 use recovery::decide::pauses::{PauseOrder, PauseReceipt};
-use recovery::decide::retries::{self, Answer};
+use recovery::decide::retries;
 use recovery::observe::observation::{NodeView, Observation};
 use recovery::status::{Confirmations, HoldsPart, PublishedStatus};
 use std::sync::Arc;
@@ -25,8 +26,8 @@ fn with_n2(n2: NodeView) -> Observation {
 
 /// Lets two daemons hear of each other's holds.
 fn meet(first: &mut Daemon, second: &mut Daemon, now: Timestamp) {
-    first.write(holds::adopt(&first.history, &second.history.holds(), now));
-    second.write(holds::adopt(&second.history, &first.history.holds(), now));
+    first.write(holds::adopt(&first.history, &second.relayed(), now));
+    second.write(holds::adopt(&second.history, &first.relayed(), now));
 }
 
 fn give(daemon: &mut Daemon, order: &PauseOrder, now: Timestamp) -> PauseReceipt {
@@ -39,15 +40,15 @@ fn pause(node: Option<&str>, by: &str, why: &str) -> PauseOrder {
     PauseOrder {
         on: true,
         node: node.map(str::to_owned),
-        by: by.into(),
+        by: Some(by.into()),
         why: why.into(),
         ..PauseOrder::default()
     }
 }
 
 #[test]
-fn a_pause_that_a_shorter_one_has_overwritten_is_noticed_and_can_be_given_again() {
-    let rivals = [("bob", "a quick look"), ("ada", "a quick look"), ("ada", "a new disk")];
+fn a_pause_that_its_own_operator_has_shortened_at_another_daemon_is_noticed_and_can_be_given_again() {
+    let rivals = [("ada", "a quick look"), ("ada", "a new disk")];
     for node in [None, Some("n2")] {
         for (by, why) in rivals {
             let mut first = Daemon::repairing();
@@ -58,20 +59,20 @@ fn a_pause_that_a_shorter_one_has_overwritten_is_noticed_and_can_be_given_again(
             let lost = give(&mut first, &long, at(1));
             let of_short = give(&mut second, &short, at(2));
             meet(&mut first, &mut second, at(2));
-            assert!(!lost.is_in_force(&first.history.holds()), "{node:?} {by} {why}");
+            assert!(!lost.is_in_force(&first.history.pauses_in_force()), "{node:?} {by} {why}");
 
             let repeated = give(&mut first, &long, at(3));
             meet(&mut first, &mut second, at(3));
-            assert!(of_short.is_in_force(&second.history.holds()), "{node:?} {by} {why}");
+            assert!(of_short.is_in_force(&second.history.pauses_in_force()), "{node:?} {by} {why}");
 
             second.watch(4..30, &with_n2(dead()));
-            assert!(second.steps.is_empty() && repeated.is_in_force(&second.history.holds()));
+            assert!(second.steps.is_empty() && repeated.is_in_force(&second.history.pauses_in_force()));
         }
     }
 }
 
 #[test]
-fn a_resume_is_undone_only_by_the_return_of_the_pause_that_it_ended() {
+fn a_resume_is_not_undone_by_a_colleague_who_pauses_at_the_same_moment() {
     for node in [None, Some("n2")] {
         for has_heard_of_resume in [false, true] {
             let mut first = Daemon::repairing();
@@ -86,7 +87,10 @@ fn a_resume_is_undone_only_by_the_return_of_the_pause_that_it_ended() {
             give(&mut second, &pause(node, "bob", "a quick look"), at(3));
             meet(&mut first, &mut second, at(3));
 
-            assert_eq!(resume.is_in_force(&first.history.holds()), has_heard_of_resume, "{node:?}");
+            for daemon in [&first, &second] {
+                let pauses = daemon.history.pauses_in_force();
+                assert!(resume.is_in_force(&pauses) && pauses.len() == 1, "{pauses:?}");
+            }
         }
     }
 }
@@ -109,17 +113,20 @@ fn of_two_operators_who_take_a_fault_over_at_once_one_is_overruled() {
     assert_eq!(holds::overruled_by(&second.history.holds(), &of_bob), None);
 }
 
+fn answer(daemon: &Daemon, request: &Retry) -> Option<RetryState> {
+    retries::state_of(&Vec::from_iter(daemon.history.retries()), request).cloned()
+}
+
 /// Asks `guard`, which sees `seen`, for another attempt through a daemon on another host.
-fn ask_from_afar(guard: &mut Daemon, seen: &Observation) -> Option<Answer> {
+fn ask_from_afar(guard: &mut Daemon, seen: &Observation) -> Option<RetryState> {
     ask_about(FaultKind::ProcessCrash, guard, seen)
 }
 
-fn ask_about(kind: FaultKind, guard: &mut Daemon, seen: &Observation) -> Option<Answer> {
+fn ask_about(kind: FaultKind, guard: &mut Daemon, seen: &Observation) -> Option<RetryState> {
     let plans = guard.watch(1..300, seen).plans;
     let mut other = Daemon::repairing();
-    let record = retries::request(&other.history, at(300), kind, "n2", "ada");
-    let request = record.take_over.clone().unwrap();
-    other.write([record]);
+    let request = retries::request(&other.history, at(300), kind, "n2", "ada");
+    other.write([retries::record(&other.history, at(300), request.clone())]);
     assert!(
         retries::serve(&other.history, at(300), &["n1".into()], &[]).is_empty(),
         "only the guard answers"
@@ -130,13 +137,13 @@ fn ask_about(kind: FaultKind, guard: &mut Daemon, seen: &Observation) -> Option<
     assert!(retries::serve(&guard.history, at(301), &["n2".into()], &plans).is_empty(), "it is served once");
 
     meet(guard, &mut other, at(301));
-    retries::answer(&other.history.holds(), &request)
+    answer(&other, &request)
 }
 
 #[test]
 fn a_retry_reaches_the_daemon_that_has_given_up() {
     let mut guard = Daemon { fails: Some("start"), ..Daemon::repairing() };
-    assert_eq!(ask_from_afar(&mut guard, &with_n2(dead())), Some(Answer::Trying));
+    assert_eq!(ask_from_afar(&mut guard, &with_n2(dead())), Some(RetryState::Trying));
 
     let attempts = guard.steps.len();
     guard.watch(300..304, &with_n2(dead()));
@@ -157,7 +164,7 @@ fn a_retry_that_leads_to_no_attempt_says_why() {
         (Daemon::repairing(), well("n2"), "no fault"),
     ] {
         let answer = ask_from_afar(&mut guard, &with_n2(n2));
-        assert!(matches!(&answer, Some(Answer::Blocked(why)) if why.contains(expected)), "{answer:?}");
+        assert!(matches!(&answer, Some(RetryState::Refused { why }) if why.contains(expected)), "{answer:?}");
     }
 }
 
@@ -178,7 +185,7 @@ fn a_retry_from_afar_ends_no_take_over() {
         meet(&mut guard, &mut elsewhere, at(0));
 
         let answer = ask_about(kind, &mut guard, &with_damaged_database());
-        assert!(matches!(&answer, Some(Answer::Blocked(why)) if why.contains(expected)), "{answer:?}");
+        assert!(matches!(&answer, Some(RetryState::Refused { why }) if why.contains(expected)), "{answer:?}");
 
         let plans = guard.watch(301..330, &with_damaged_database()).plans;
         assert_eq!(plans[0].taken_over_by.as_deref(), Some("ann"));
@@ -190,7 +197,7 @@ fn a_retry_from_afar_ends_no_take_over() {
 fn a_retry_from_afar_renews_the_attempts_of_its_own_fault_only() {
     for (kind, is_meant) in [(FaultKind::NetworkPartition, true), (FaultKind::DatabaseCorruption, false)] {
         let mut guard = Daemon { fails: Some("start"), ..Daemon::repairing() };
-        assert_eq!(ask_about(kind, &mut guard, &with_n2(dead())) == Some(Answer::Trying), is_meant);
+        assert_eq!(ask_about(kind, &mut guard, &with_n2(dead())) == Some(RetryState::Trying), is_meant);
 
         let attempts = guard.steps.len();
         guard.watch(300..304, &with_n2(dead()));
@@ -208,13 +215,12 @@ fn a_hand_back_from_afar_makes_the_guard_try_again() {
     let plans = guard.watch(1..300, &with_n2(dead())).plans;
 
     other.write(holds::retry(&other.history, at(300), "f", "ada").unwrap());
-    let record = retries::request(&other.history, at(300), FaultKind::ProcessCrash, "n2", "ada");
-    let request = record.take_over.clone().unwrap();
-    other.write([record]);
+    let request = retries::request(&other.history, at(300), FaultKind::ProcessCrash, "n2", "ada");
+    other.write([retries::record(&other.history, at(300), request.clone())]);
     meet(&mut guard, &mut other, at(300));
     guard.write(retries::serve(&guard.history, at(300), &["n2".into()], &plans));
 
-    assert_eq!(retries::answer(&guard.history.holds(), &request), Some(Answer::Trying));
+    assert_eq!(answer(&guard, &request), Some(RetryState::Trying));
 }
 
 /// Another daemon as a node lists it, with the nodes that it says it guards.

@@ -4,6 +4,7 @@ use crate::sample::look;
 use jiff::Timestamp;
 use recovery::audit::incident_history::IncidentHistory;
 use recovery::audit::record::{Phase, Record};
+use recovery::decide::holds::Relayed;
 use recovery::decide::policy::{Policy, Rule};
 use recovery::decide::step::{Lease, Outcome};
 use recovery::decide::{Decision, Round, Tracker};
@@ -119,6 +120,11 @@ impl Daemon {
         let decisions: Vec<_> =
             seconds.map(|second| self.sees(&Observation { at_ms: second * 1_000, ..look.clone() })).collect();
         decisions.into_iter().next_back().unwrap()
+    }
+
+    /// Its orders, as a node relays them.
+    pub fn relayed(&self) -> Relayed {
+        Relayed { holds: self.history.holds(), pauses: self.history.pauses.clone() }
     }
 
     /// Appends to its audit.

@@ -13,6 +13,7 @@ from typing import Any
 
 from check import assert_contains, assert_equal_and_sound
 from cluster import NODES, Cluster, until
+from mixed_pauses import mixed_pauses
 from record import TIMES, lease
 
 FINALIZE = "holdfast upgrade finalize"
@@ -294,10 +295,13 @@ def alerts(cluster: Cluster, released: Path) -> None:
 def main() -> None:
     programs, base_port, name, *folders = sys.argv[1:]
     with tempfile.TemporaryDirectory() as folder, Cluster(Path(programs), Path(folder), int(base_port)) as cluster:
+        paths = [Path(given).resolve() for given in folders]
         if name == "round_trip":
-            round_trip(cluster, *(Path(given).resolve() for given in folders))
+            round_trip(cluster, *paths)
+        elif name == "mixed_pauses":
+            mixed_pauses(cluster, *paths)
         elif name == "alerts":
-            alerts(cluster, Path(folders[0]).resolve())
+            alerts(cluster, *paths)
         else:
             {check.__name__: check for check in (new_cluster, finalizing, roles, disasters)}[name](cluster)
 

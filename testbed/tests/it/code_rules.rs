@@ -121,7 +121,7 @@ fn the_purity_rule_sees_uses_and_no_comments() {
 /// The files in which a message of another program arrives, or a stored record is loaded.
 const PLACES_OF_ARRIVAL: &[&str] = &[
     "holdfast/cli/src/node.rs",
-    "holdfast/cli/src/repair.rs",
+    "holdfast/cli/src/repair/daemon.rs",
     "holdfast/cli_base/src/long_work.rs",
     "holdfast/cli_base/src/verdict.rs",
     "monitor/src/actions/mod.rs",
@@ -142,11 +142,9 @@ const PLACES_OF_ARRIVAL: &[&str] = &[
 
 #[test]
 fn the_translator_is_called_only_where_messages_arrive() {
-    // The node has its own module of that name, which is private, and so has the testbed.
+    // The testbed has its own module of that name.
     let may_call = |file: &&String| {
-        let is_elsewhere =
-            file.starts_with("coordinator/services/src/daemons/") || file.starts_with("testbed/");
-        file.ends_with(".rs") && !is_test_file(file) && !is_elsewhere
+        file.ends_with(".rs") && !is_test_file(file) && !file.starts_with("testbed/")
     };
     let calls = |file: &&String| code(file).iter().any(|(_, line)| uses(line, "released::"));
 
@@ -188,7 +186,7 @@ const READ_BY_RELEASES: &[(&str, &[&str])] = &[
     ),
     ("monitor/src/incidents/ending.rs", &["\"not repaired: "]),
     (
-        "recovery/src/decide/pauses/shares.rs",
+        "libs/api/types/src/repair_orders/released_form/shares.rs",
         &["\" (until \"", "\"%Y-%m-%d %H:%M:%S UTC)\"", "\"; and by \""],
     ),
 ];

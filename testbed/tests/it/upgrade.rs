@@ -174,6 +174,12 @@ mod slow {
         check_going_back("alerts", &[released]);
     }
 
+    #[test]
+    fn daemons_of_both_releases_obey_each_others_pauses() {
+        let Some(released) = released_programs(PREVIOUS_RELEASE) else { return };
+        check_going_back("mixed_pauses", &[released]);
+    }
+
     #[tokio::test(flavor = "multi_thread")]
     async fn a_rolling_upgrade_loses_nothing_and_alarms_no_one() {
         let Some(released) = released_programs(PREVIOUS_RELEASE) else { return };

@@ -38,6 +38,12 @@ pub struct DaemonHealth {
     /// The nodes whose repair is paused, each with the operator who paused it.
     #[serde(default)]
     pub paused_nodes: BTreeMap<String, String>,
+    /// Each operator's pause that is in force. Releases up to 0.3.0 list none.
+    #[serde(default)]
+    pub pauses: Vec<api::repair_orders::Pause>,
+    /// The ids of the nodes that the daemon watches. Releases up to 0.3.0 list none.
+    #[serde(default)]
+    pub node_ids: Vec<String>,
     /// Why nothing is repaired at all.
     pub halted: Option<String>,
     /// Whether the daemon's policy allows no repair, or the daemon is in a dry run.
@@ -182,6 +188,8 @@ pub struct AuditRecord {
     pub outcome: String,
     /// For a record about a pause: true if repairs were paused, and false if they were resumed.
     pub on: Option<bool>,
+    /// For an order to pause or resume: the new record of that operator's own pause. None from an earlier release.
+    pub own_pause: Option<api::repair_orders::Pause>,
     /// The cause; empty from an earlier release.
     pub cause: String,
     /// A cause guessed from the kind and the evidence if `cause` is not a known one. It is used only for the title.
@@ -215,6 +223,17 @@ fn texts(value: &Value, key: &str, max_items: usize, max_length: usize) -> Vec<S
     list.filter_map(Value::as_str).take(max_items).map(|item| shorten(item, max_length)).collect()
 }
 
+/// The pause that an audit record stores for the operator who gave its order.
+fn own_pause(record: &Value) -> Option<api::repair_orders::Pause> {
+    let operator = record.get("by")?;
+    let pauses = record.get("event")?.get("records")?.as_array()?;
+    let own = pauses.iter().find(|pause| pause.get("by") == Some(operator))?;
+
+    let mut pause = api::repair_orders::Pause::deserialize(own).ok()?;
+    pause.why = shorten(&pause.why, 1_000);
+    Some(pause)
+}
+
 impl AuditRecord {
     /// Reads the fields that are shown from a record's JSON. A missing field is left empty.
     pub fn read(value: &Value) -> Self {
@@ -228,6 +247,7 @@ impl AuditRecord {
             phase: text(value, "phase", 40),
             outcome: text(value, "outcome", 40),
             on: value.get("on").and_then(Value::as_bool),
+            own_pause: own_pause(value),
             cause: text(value, "cause", 40),
             resembles: None,
             by: text(value, "by", 128),

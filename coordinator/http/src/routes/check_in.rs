@@ -16,7 +16,9 @@ pub(crate) async fn check_in(
     JsonBody(daemon): JsonBody<FullCheckIn>,
 ) -> ApiResult<Json<CheckInAnswer>> {
     app.crash_log.excuse_kill_by_daemon(&daemon.notes);
-    let holds = app.daemons.check_in(daemon).map_err(|why| ApiError::new(ErrorCode::Validation, why))?;
+    let knows_pauses = daemon.pauses.is_some();
+    let kept = app.daemons.check_in(daemon).map_err(|why| ApiError::new(ErrorCode::Validation, why))?;
+    let holds = kept.holds;
 
     let mut answer = CheckInAnswer::default();
     answer.boot_nonce = app.node.boot_nonce().to_owned();
@@ -32,6 +34,7 @@ pub(crate) async fn check_in(
     answer.informed = app.daemons.ids_with_take_overs(&holds.take_overs);
     answer.pause = holds.pause;
     answer.take_overs = holds.take_overs;
+    answer.pauses = knows_pauses.then_some(kept.pauses);
     Ok(Json(answer))
 }
 

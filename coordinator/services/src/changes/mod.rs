@@ -15,7 +15,8 @@ mod cluster;
 mod workers;
 
 use api::change::{Change, ChangeKind};
-use api::holds::{Holds, NODE_PAUSE, TakeOverState};
+use api::holds::Holds;
+use api::repair_orders::released_form;
 use cluster::{ClusterSample, Order};
 use coordinator_config::live::Live;
 use coordinator_core::machine::SETTINGS;
@@ -258,10 +259,6 @@ impl ClusterWatch {
             sample.orders.insert(Order::Pause);
         }
 
-        let pauses = holds
-            .take_overs
-            .into_iter()
-            .filter(|hold| hold.kind == NODE_PAUSE && hold.state == TakeOverState::Held);
-        sample.orders.extend(pauses.flat_map(|pause| pause.nodes).map(Order::PauseOfNode));
+        sample.orders.extend(released_form::paused_nodes(&holds.take_overs).cloned().map(Order::PauseOfNode));
     }
 }

@@ -2,25 +2,28 @@
 //!
 //! Invariant: a pause's end time comes from the same check-in as the version of the pause that is kept.
 
-use super::released;
 use api::check_in::PauseEnds;
-use api::holds::{Holds, NODE_PAUSE};
+use api::holds::Holds;
+use api::repair_orders::{Pauses, released_form};
 use serde::{Deserialize, Serialize};
 
-/// The content of [`api::holds::FILE`]. Daemons and earlier versions of the node read only `holds` from that file.
+/// The content of [`api::holds::FILE`]. Releases up to 0.3.0 ignore `pauses` in that file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct KeptHolds {
     #[serde(flatten)]
     pub holds: Holds,
+    /// Each operator's own pause. The node only relays these records.
+    #[serde(skip_serializing_if = "Pauses::is_empty")]
+    pub pauses: Pauses,
     pub pause_ends: PauseEnds,
 }
 
 impl KeptHolds {
     /// Combines holds with their end times. A daemon or file of an earlier release has no `pause_ends`. The end times
     /// are then parsed from the pauses' texts.
-    pub(super) fn new(holds: Holds, pause_ends: Option<PauseEnds>) -> KeptHolds {
-        KeptHolds { pause_ends: pause_ends.unwrap_or_else(|| released::pause_ends(&holds)), holds }
+    pub(super) fn new(holds: Holds, pauses: Pauses, pause_ends: Option<PauseEnds>) -> KeptHolds {
+        KeptHolds { pause_ends: pause_ends.unwrap_or_else(|| released_form::pause_ends(&holds)), holds, pauses }
     }
 
     /// Reads the file. A damaged one counts as empty: each daemon keeps the holds too, and brings them again.
@@ -29,17 +32,20 @@ impl KeptHolds {
         struct Stored {
             #[serde(flatten)]
             holds: Holds,
+            #[serde(default)]
+            pauses: Pauses,
             pause_ends: Option<PauseEnds>,
         }
 
         let stored: Stored = serde_json::from_slice(file).unwrap_or_default();
-        KeptHolds::new(stored.holds, stored.pause_ends)
+        KeptHolds::new(stored.holds, stored.pauses, stored.pause_ends)
     }
 
     /// Adds whatever is newer in `brought`, the holds of a daemon's check-in.
     pub(super) fn merge(&mut self, brought: &KeptHolds) {
         let before = self.clone();
         self.holds.merge(&brought.holds);
+        self.pauses.merge(&brought.pauses);
 
         if self.holds.pause != before.holds.pause {
             self.pause_ends.all = brought.pause_ends.all;
@@ -47,11 +53,10 @@ impl KeptHolds {
 
         // Each node's pause takes its end time from the side that supplied the pause.
         self.pause_ends.nodes.clear();
-        for pause in self.holds.take_overs.iter().filter(|held| held.kind == NODE_PAUSE) {
-            let source = if before.holds.take_overs.contains(pause) { &before } else { brought };
-            if let Some(node) = pause.nodes.first()
-                && let Some(end) = source.pause_ends.nodes.get(node)
-            {
+        for node in released_form::paused_nodes(&self.holds.take_overs) {
+            let text_in = |holds: &Holds| released_form::text_in(holds, Some(node.as_str()));
+            let source = if text_in(&before.holds) == text_in(&self.holds) { &before } else { brought };
+            if let Some(end) = source.pause_ends.nodes.get(node) {
                 self.pause_ends.nodes.insert(node.clone(), *end);
             }
         }

@@ -5,7 +5,8 @@
 //! before it kills.
 
 use crate::daemons::KeptHolds;
-use api::holds::{NODE_PAUSE, TakeOverState};
+use api::holds::TakeOverState;
+use api::repair_orders::released_form::{Entry, read_entry};
 use coordinator_core::members::MemberStatus;
 use coordinator_core::members::checks::{may_stop_voting, why_unhealthy};
 use jiff::Timestamp;
@@ -37,7 +38,7 @@ pub fn blocking_hold(kept: &KeptHolds, node: &str, now: Timestamp) -> Option<Str
     let is_held = kept.holds.take_overs.iter().any(|held| {
         held.state == TakeOverState::Held
             && held.nodes.iter().any(|named| named == node)
-            && (held.kind != NODE_PAUSE || is_in_force(kept.pause_ends.nodes.get(node)))
+            && (read_entry(held) != Entry::NodePause(node) || is_in_force(kept.pause_ends.nodes.get(node)))
     });
     is_held.then(|| "an operator has paused or taken over its repair".into())
 }

@@ -12,7 +12,8 @@ use super::host::LocalNode;
 use super::{ANSWER_LIMIT, Cluster, LEASE_TTL, hold_lease, refused};
 use api::check_in::{CheckInAnswer, FullCheckIn};
 use api::cluster::Status;
-use api::holds::{Holds, NODE_PAUSE, TakeOverState};
+use api::holds::{Holds, TakeOverState};
+use api::repair_orders::released_form::{Entry, read_entry};
 use api::protection::{Answer, Safeguard};
 use api::report::FullReport;
 use cli_base::restart::{can_lose, has_caught_up};
@@ -234,7 +235,7 @@ impl<'a> Target<'a> {
         else {
             return Ok(());
         };
-        let what = if held.kind == NODE_PAUSE { "paused" } else { "taken over" };
+        let what = if matches!(read_entry(held), Entry::NodePause(_)) { "paused" } else { "taken over" };
         Err(format!(
             "the repair of {} is {what} by {}; see: holdfast repair status",
             held.nodes.join(", "),

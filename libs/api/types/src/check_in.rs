@@ -12,6 +12,7 @@ use crate::change::ReportedChange;
 use crate::holds::{Holds, TakeOver};
 use crate::past::MAX_CRASHES;
 use crate::repair::Repair;
+use crate::repair_orders::Pauses;
 use crate::service::{CheckIn, DaemonContact, IncidentNote, RepairPause};
 use crate::witness::DaemonState;
 use jiff::Timestamp;
@@ -43,6 +44,9 @@ pub struct FullCheckIn {
     pub pause: RepairPause,
     /// The take-overs that the daemon knows.
     pub take_overs: Vec<TakeOver>,
+    /// Each operator's own pause. Releases up to 0.3.0 neither send nor relay this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pauses: Option<Pauses>,
     /// When the pauses that have a time limit end. Releases up to 0.2.0 give these times only in the pause's text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause_ends: Option<PauseEnds>,
@@ -94,6 +98,9 @@ pub struct CheckInAnswer {
     pub pause: RepairPause,
     /// The take-overs that the daemons have sent to this node, merged into one list.
     pub take_overs: Vec<TakeOver>,
+    /// The pauses that the daemons have sent to this node, merged. Absent unless the check-in had `pauses`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pauses: Option<Pauses>,
     /// The daemons that have checked in with this node, without their `notes`.
     pub daemons: Vec<DaemonContact>,
     /// The ids of the daemons whose last check-in had all of `take_overs`.

@@ -1,7 +1,8 @@
 //! PURE. Holds, with which operators keep the recovery daemons from repairing.
 //!
 //! A hold is either a *pause* of automatic repair, or a *take-over*, with which an operator claims one incident. A
-//! pause for a single node is stored among the take-overs (see [`NODE_PAUSE`]).
+//! pause for a single node is stored among the take-overs (see [`NODE_PAUSE`]). Every release knows these forms. Each
+//! operator's own pause is in [`crate::repair_orders`].
 //!
 //! Daemons and nodes each keep a copy of the holds, and merge it with every copy that they receive. So a hold spreads
 //! without a quorum. Each hold has a version, and the higher version wins. An operator lifts a hold by publishing a

@@ -47,6 +47,7 @@ pub mod probe;
 pub mod protection;
 pub mod relay;
 pub mod repair;
+pub mod repair_orders;
 pub mod report;
 pub mod run;
 pub mod run_search;

@@ -40,7 +40,7 @@ impl World {
             Omission::TakeOverRelay => Holds { pause: relayed.pause.clone(), ..Holds::default() },
             _ => relayed.clone(),
         };
-        let records = holds::adopt(history, &heeded, time(self.now));
+        let records = holds::adopt(history, &heeded.into(), time(self.now));
         if records.iter().any(|record| record.pause_version.is_some()) {
             self.faults.count("pause or resume relayed");
         }

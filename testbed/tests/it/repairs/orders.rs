@@ -30,7 +30,7 @@ async fn an_order_at_any_daemon_has_its_effect_or_fails() {
     let at_guard = format!("--recovery {}", scene.daemon.address);
     let at_other = format!("--recovery {}", other.address);
 
-    // The shorter pause is refused if it comes second.
+    // One operator gives both orders, so the shorter pause is refused if it comes second.
     let both = format!(
         "holdfast repair pause {at_other} a new disk & long=$!; holdfast repair pause {at_guard} --for 1h a look; wait $long"
     );
