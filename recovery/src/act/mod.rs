@@ -42,11 +42,11 @@ pub mod stop;
 pub mod test_alert;
 
 use crate::config::ProcessSpec;
+use crate::decide::holds::Relayed;
 use crate::decide::preconditions::StartProof;
 use crate::error::RecoveryError;
 use crate::observe::observation::ProcessState;
 use crate::observe::pods::Pods;
-use crate::decide::holds::Relayed;
 use api::last_words::LastWords;
 use engine::{Engine, Pod};
 use jiff::Timestamp;

@@ -209,7 +209,13 @@ impl Record {
     }
 
     /// A record of something that is no phase of a repair.
-    pub fn of_event(at: Timestamp, id: &str, generation: u64, event: Event, detail: impl Into<String>) -> Self {
+    pub fn of_event(
+        at: Timestamp,
+        id: &str,
+        generation: u64,
+        event: Event,
+        detail: impl Into<String>,
+    ) -> Self {
         Record { event: Some(event), ..Record::new(at, id, Phase::Config, generation, detail) }
     }
 

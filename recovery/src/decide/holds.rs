@@ -7,8 +7,8 @@
 //!
 //! Invariant: a take-over ends with its incident, whichever daemons are running by then.
 
-use super::records::{cause_record, fresh_budget};
 use super::pauses::{self, PauseOrder};
+use super::records::{cause_record, fresh_budget};
 use super::{Decision, Round, Tracker, retries};
 use crate::audit::incident_history::{IncidentHistory, covers, parse_key};
 use crate::audit::record::{DAEMON, Event, Phase, Record};
@@ -76,7 +76,8 @@ pub fn adopt(history: &IncidentHistory, relayed: &Relayed, at: Timestamp) -> Vec
             Entry::TakeOver(take_over) => records.push(take_over_record(history, at, take_over.clone())),
             // Store the entry unchanged, or it would be new again in the next round.
             Entry::Retry(retry) => {
-                records.push(Record { take_over: Some(entry.clone()), ..retries::record(history, at, retry) });
+                records
+                    .push(Record { take_over: Some(entry.clone()), ..retries::record(history, at, retry) });
             }
             Entry::NodePause(_) => {}
         }
@@ -126,7 +127,10 @@ pub(super) fn why_paused(history: &IncidentHistory, plan: &Plan) -> Option<Strin
     };
     history.brake.clone().or_else(|| {
         let node = history.paused_nodes().find(|node| is_named(node))?;
-        Some(format!("for {node}, by {}", pauses::describe(&history.pauses_of(Some(node.as_str())).in_force())))
+        Some(format!(
+            "for {node}, by {}",
+            pauses::describe(&history.pauses_of(Some(node.as_str())).in_force())
+        ))
     })
 }
 

@@ -100,7 +100,9 @@ impl PauseReceipt {
             Effect::Added(own) => pauses.iter().any(|pause| {
                 pause.node == own.node && is_owned_by(pause, own.by.as_deref()) && pause.outlasts(own)
             }),
-            Effect::Ended(ended) => !pauses.iter().any(|pause| ended.iter().any(|it| it.has_same_owner(pause))),
+            Effect::Ended(ended) => {
+                !pauses.iter().any(|pause| ended.iter().any(|it| it.has_same_owner(pause)))
+            }
         }
     }
 }
@@ -126,7 +128,8 @@ impl PauseOrder {
         // Earlier releases know no fractions of a second.
         let whole_second = TimestampRound::new().smallest(Unit::Second).mode(RoundMode::Ceil);
         let lasts = self.lasts.filter(|_| self.on);
-        let until = lasts.and_then(|lasts| at.checked_add(lasts + self.clock_skew).ok()?.round(whole_second).ok());
+        let until =
+            lasts.and_then(|lasts| at.checked_add(lasts + self.clock_skew).ok()?.round(whole_second).ok());
 
         let mut pause = Pause::default();
         pause.version = version;
@@ -199,15 +202,22 @@ impl PauseOrder {
 
     /// What the operator is told, given the history before the order.
     pub fn receipt(&self, history: &IncidentHistory, at: Timestamp) -> PauseReceipt {
-        let Outcome { own, replaced, kept, ended, is_late_resume, is_own_pause_hidden } = self.outcome(history, at);
+        let Outcome { own, replaced, kept, ended, is_late_resume, is_own_pause_hidden } =
+            self.outcome(history, at);
 
         let mut notes = sentences("this has ended the pause", &ended);
-        notes.extend(sentences(if self.on { "repair is already paused" } else { "repair is still paused" }, &kept));
+        notes.extend(sentences(
+            if self.on { "repair is already paused" } else { "repair is still paused" },
+            &kept,
+        ));
         if is_late_resume && !kept.is_empty() {
             notes.push("your own pause had expired already, so this has ended nobody's".to_owned());
         }
         if !self.on && self.node.is_some() {
-            notes.extend(sentences("repair of all nodes is still paused", &history.pauses_of(None).in_force()));
+            notes.extend(sentences(
+                "repair of all nodes is still paused",
+                &history.pauses_of(None).in_force(),
+            ));
         }
 
         let effect = if self.on { Effect::Added(own) } else { Effect::Ended([replaced, ended].concat()) };
@@ -285,9 +295,10 @@ fn text_record(
 ) -> Record {
     let event = Event::Pauses(changes);
     let mut record = match released_form::node_pause_entry(text, by) {
-        Some(entry) => {
-            Record { take_over: Some(entry), ..Record::of_event(at, DAEMON, history.generation, event, detail) }
-        }
+        Some(entry) => Record {
+            take_over: Some(entry),
+            ..Record::of_event(at, DAEMON, history.generation, event, detail)
+        },
         // While all nodes are paused, the record's detail must be the text.
         None => Record {
             on: Some(text.text.is_some()),
@@ -319,7 +330,8 @@ pub(super) fn expire(history: &IncidentHistory, at: Timestamp, clock_skew: Signe
         let text = present.write(&rest, present.text().version.saturating_add(1));
         let mut detail = format!("the pause{} has expired", of_node(node));
         if !rest.is_empty() {
-            detail = format!("one pause{} has expired; it is still paused by {}", of_node(node), describe(&rest));
+            detail =
+                format!("one pause{} has expired; it is still paused by {}", of_node(node), describe(&rest));
         }
         records.push(text_record(history, at, &text, present.changes(&rest, &text, 0), None, detail));
     }

@@ -24,10 +24,8 @@ impl Driver {
         self.shared.test_alert.replace(self.drill.clone().filter(Drill::is_page));
         let Some(drill) = &self.drill else { return };
 
-        let record = Record {
-            drill: Some(drill.id.clone()),
-            ..self.event_record(Event::Drill, drill.to_string())
-        };
+        let record =
+            Record { drill: Some(drill.id.clone()), ..self.event_record(Event::Drill, drill.to_string()) };
         if let Err(error) = self.write(record) {
             program::passing!(error, %error, "the audit can't be written");
         }

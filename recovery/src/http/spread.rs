@@ -122,7 +122,8 @@ pub(super) async fn pause(api: &Api, order: PauseOrder) -> Result<OrderAnswer, R
             ));
         }
 
-        let is_in_force = |published: &PublishedStatus| receipt.is_in_force(&published.pauses_in_force) || has_expired();
+        let is_in_force =
+            |published: &PublishedStatus| receipt.is_in_force(&published.pauses_in_force) || has_expired();
         if let Some(spread) = wait_for_spread(api, part, deadline, is_in_force).await {
             // After a resume, another operator's pause may still be in force.
             let is_paused = order.on || api.shared.published.read().is_paused(order.node.as_deref());

@@ -104,7 +104,9 @@ fn brings_new_hold_or_maintenance(
     let holds = answer.holds();
 
     let is_repeated = previous.is_some_and(|previous| {
-        previous.holds() == holds && previous.pauses == answer.pauses && previous.maintenance == answer.maintenance
+        previous.holds() == holds
+            && previous.pauses == answer.pauses
+            && previous.maintenance == answer.maintenance
     });
     if is_repeated {
         return false;

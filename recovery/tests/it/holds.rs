@@ -96,7 +96,14 @@ fn a_resume_lifts_a_pause_that_an_earlier_release_stored_at_the_end_of_the_range
 
 fn pause_order(node: Option<&str>, seconds: Option<i64>) -> PauseOrder {
     let (node, lasts) = (node.map(str::to_owned), seconds.map(SignedDuration::from_secs));
-    PauseOrder { on: true, node, lasts, why: "disk swap".into(), by: Some("ada".into()), ..PauseOrder::default() }
+    PauseOrder {
+        on: true,
+        node,
+        lasts,
+        why: "disk swap".into(),
+        by: Some("ada".into()),
+        ..PauseOrder::default()
+    }
 }
 
 #[test]

@@ -131,7 +131,8 @@ fn fifty_operators_at_two_daemons_keep_their_own_reason_end_and_resume() {
 
 #[test]
 fn a_pause_past_the_limit_is_refused_but_one_in_force_can_be_extended() {
-    for (why, expected_count) in [("work".to_owned(), MAX_PAUSES..MAX_PAUSES + 1), ("𝄞".repeat(500), 50..60)] {
+    for (why, expected_count) in [("work".to_owned(), MAX_PAUSES..MAX_PAUSES + 1), ("𝄞".repeat(500), 50..60)]
+    {
         let mut daemon = Daemon::repairing();
         let order = |number: i64| pause(Some("n2"), &name(number), &why, Some(60));
         let mut count = 0;
@@ -262,7 +263,8 @@ fn a_daemon_behind_released_nodes_passes_on_the_pauses_that_it_cannot_see() {
     }
 }
 
-const TEXT: &str = r"(ordered by|; and by|:|;| | |é|others #1|a long disk|\(until 2030-01-01 00:00:00 UTC\)){0,12}";
+const TEXT: &str =
+    r"(ordered by|; and by|:|;| | |é|others #1|a long disk|\(until 2030-01-01 00:00:00 UTC\)){0,12}";
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..Default::default() })]

@@ -143,9 +143,8 @@ const PLACES_OF_ARRIVAL: &[&str] = &[
 #[test]
 fn the_translator_is_called_only_where_messages_arrive() {
     // The testbed has its own module of that name.
-    let may_call = |file: &&String| {
-        file.ends_with(".rs") && !is_test_file(file) && !file.starts_with("testbed/")
-    };
+    let may_call =
+        |file: &&String| file.ends_with(".rs") && !is_test_file(file) && !file.starts_with("testbed/");
     let calls = |file: &&String| code(file).iter().any(|(_, line)| uses(line, "released::"));
 
     let files = files();

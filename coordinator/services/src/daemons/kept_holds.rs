@@ -23,7 +23,11 @@ impl KeptHolds {
     /// Combines holds with their end times. A daemon or file of an earlier release has no `pause_ends`. The end times
     /// are then parsed from the pauses' texts.
     pub(super) fn new(holds: Holds, pauses: Pauses, pause_ends: Option<PauseEnds>) -> KeptHolds {
-        KeptHolds { pause_ends: pause_ends.unwrap_or_else(|| released_form::pause_ends(&holds)), holds, pauses }
+        KeptHolds {
+            pause_ends: pause_ends.unwrap_or_else(|| released_form::pause_ends(&holds)),
+            holds,
+            pauses,
+        }
     }
 
     /// Reads the file. A damaged one counts as empty: each daemon keeps the holds too, and brings them again.

@@ -65,6 +65,9 @@ async fn an_operator_is_told_of_the_orders_of_another() {
         ("bob", "repair resume", "stays paused\nrepair is still paused by ada@"),
         ("bob", "repair status", "swapping disks"),
         ("bob", "repair resume", "automatic repair is on\nthis has ended the pause by ada@"),
+        ("ada", "repair pause node-1", "node-1 was taken as the reason"),
+        ("ada", "repair resume node-1", "to end the pause of all nodes, run `holdfast repair resume`"),
+        ("ada", "repair resume", "automatic repair is on"),
         ("ada", "maintenance enable", "maintenance is on"),
         ("bob", "maintenance disable", "by ada@"),
     ] {

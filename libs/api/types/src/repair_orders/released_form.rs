@@ -92,14 +92,19 @@ pub fn node_pause_entry(text: &PauseText, operator: Option<&str>) -> Option<Take
 
 /// The ids of the nodes that these entries pause singly.
 pub fn paused_nodes(entries: &[TakeOver]) -> impl Iterator<Item = &String> {
-    let pauses = entries.iter().filter(|entry| entry.kind == NODE_PAUSE && entry.state == TakeOverState::Held);
+    let pauses =
+        entries.iter().filter(|entry| entry.kind == NODE_PAUSE && entry.state == TakeOverState::Held);
     pauses.filter_map(|pause| pause.nodes.first())
 }
 
 /// Returns the text that `holds` have for the pauses of `node`, or of all nodes if it is `None`.
 pub fn text_in(holds: &Holds, node: Option<&str>) -> PauseText {
     let Some(node) = node else {
-        return PauseText { version: holds.pause.version, text: holds.pause.why.clone(), ..PauseText::default() };
+        return PauseText {
+            version: holds.pause.version,
+            text: holds.pause.why.clone(),
+            ..PauseText::default()
+        };
     };
 
     let entry = holds.take_overs.iter().find(|entry| read_entry(entry) == Entry::NodePause(node));
@@ -313,7 +318,9 @@ impl Translation {
             // The API returns the text as the reason, so one operator's must be as that operator gave it.
             only.by.take_if(|_| !has_foreign_summary(pauses));
         } else if !has_foreign_summary(pauses) && !scope.fits(&shares, scope.spare_chars()) {
-            let name = text.summary_name.get_or_insert_with(|| format!("{SUMMARY_PREFIX}{:05x}", version & 0xf_ffff));
+            let name = text
+                .summary_name
+                .get_or_insert_with(|| format!("{SUMMARY_PREFIX}{:05x}", version & 0xf_ffff));
             shares = self.summarize(pauses, name, version);
         }
 
@@ -335,7 +342,8 @@ impl Translation {
 
         let naming = |count: usize| {
             let (named, hidden) = ranked.split_at(count);
-            let until = hidden.iter().map(|pause| pause.until).max_by_key(|until| end_or_never(*until)).flatten();
+            let until =
+                hidden.iter().map(|pause| pause.until).max_by_key(|until| end_or_never(*until)).flatten();
             let mut shares = shares_of(named);
             shares.push(Share { by: Some(summary_name.to_owned()), why: SUMMARY_REASON.to_owned(), until });
             shares
@@ -355,7 +363,8 @@ impl Translation {
             return Pauses::default();
         }
 
-        let is_gone = |record: &&Pause| !record.has_ended && !pauses.iter().any(|pause| pause.has_same_owner(record));
+        let is_gone =
+            |record: &&Pause| !record.has_ended && !pauses.iter().any(|pause| pause.has_same_owner(record));
         let ended = self.records.iter().filter(is_gone).map(|record| record.ended(min_end_version));
         let added = pauses.iter().filter(|pause| !self.records.contains(pause)).cloned();
 
