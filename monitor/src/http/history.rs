@@ -246,13 +246,6 @@ where
     }
 }
 
-#[derive(Debug, Deserialize, utoipa::IntoParams)]
-#[serde(deny_unknown_fields)]
-struct PeriodQuery {
-    from: Option<String>,
-    to: Option<String>,
-}
-
 /// The availability of a period, as the report shows it.
 async fn availability(
     State(shared): State<Arc<Shared>>,

@@ -176,11 +176,11 @@ async fn chart_history(
     let points = pages::charts::points(subject, model.view.nodes.len());
     let mut query = history::Query::last(metrics, range.seconds(), points, range.end(model.view.at))?;
     query.node = subject.node().map(str::to_owned);
-    query_recorded_time(shared, query).await
+    query_recorded_time(shared, query, points).await
 }
 
 /// Answers a query for a chart, in steps that fit the time that has values.
-async fn query_recorded_time(shared: &Shared, mut query: history::Query) -> HistoryAnswer {
+async fn query_recorded_time(shared: &Shared, mut query: history::Query, points: u64) -> HistoryAnswer {
     let mut answer = shared.history.query(query.clone()).await.map_err(|error| error.to_string())?;
 
     // If the values fill only a small part of the range, query that part again in finer steps. The loop ends because

@@ -104,7 +104,7 @@ async fn read_history(
         range.end(model.view.at),
     )?;
     query.node = Some(wanted.filter.pool.clone());
-    let charted = super::query_recorded_time(shared, query).await?;
+    let charted = super::query_recorded_time(shared, query, pages::charts::POINTS).await?;
 
     // Ask for every pool in fewer steps, and only for the time that has samples.
     let seconds = charted.to.duration_since(charted.from).as_secs().unsigned_abs();
