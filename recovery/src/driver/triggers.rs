@@ -5,12 +5,18 @@
 
 use super::FAST_ROUNDS_AFTER_SIGNAL;
 use crate::audit::incident_history::IncidentHistory;
-use crate::audit::record::{Phase, Record};
+use crate::audit::record::{Event, Phase, Record};
 use crate::decide::Decision;
 use crate::decide::step::Gate;
+use api::holds::TakeOverState;
+use api::repair_orders::Pause;
+use jiff::SignedDuration;
 use std::collections::BTreeMap;
 use std::time::Instant;
 use triage::evidence::alerting::Trigger;
+
+/// A pause that ends this close to its time may have expired, by a clock that differs from this daemon's.
+const EXPIRY_MARGIN: SignedDuration = SignedDuration::from_mins(1);
 
 /// The latest reasons that other tasks have given the loop to look for a fault.
 #[derive(Debug, Default)]
@@ -63,8 +69,8 @@ pub(super) struct Triggers {
 impl Triggers {
     /// Notes a record that was written to the audit.
     pub(super) fn note_record(&mut self, record: &Record) {
-        if record.by.is_some() {
-            self.ordered_by.clone_from(&record.by);
+        if let Some(by) = record.by.clone().or_else(|| operator_at_another_daemon(record)) {
+            self.ordered_by = Some(by);
         }
     }
 
@@ -104,6 +110,19 @@ impl Triggers {
     }
 }
 
+/// The operator who has ended a pause or a take-over, if the record relays such an order.
+fn operator_at_another_daemon(record: &Record) -> Option<String> {
+    let is_resumed = |pause: &Pause| pause.has_ended && !pause.has_expired(record.at + EXPIRY_MARGIN);
+    match record.event.as_ref()? {
+        Event::TakeOver(ended) if ended.state == TakeOverState::Withdrawn => Some(ended.by.clone()),
+        // The record of a pause names its owner, who need not be the one who has ended it.
+        Event::Pauses(pauses) if pauses.records.iter().any(is_resumed) => {
+            Some("an operator at another daemon".to_owned())
+        }
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -124,5 +143,18 @@ mod tests {
         signals.note_own_sign(at(40));
         signals.note_call("HoldfastWakeUp", at(41));
         assert_eq!(signals.reason_to_look(at(42)), Trigger::Detection, "the daemon knew first");
+    }
+
+    #[test]
+    fn a_relayed_resume_is_an_order_and_an_expiry_is_not() {
+        let is_order = |until: Option<&str>| {
+            let record = serde_json::json!({"at": "2027-01-01T12:00:00Z", "id": "daemon", "phase": "brake",
+                "generation": 1, "detail": "",
+                "event": {"type": "pauses", "records": [{"has_ended": true, "by": "ann", "until": until}]}});
+            operator_at_another_daemon(&serde_json::from_value(record).unwrap()).is_some()
+        };
+
+        assert!(is_order(None) && is_order(Some("2027-01-01T13:00:00Z")));
+        assert!(!is_order(Some("2027-01-01T12:00:01Z")));
     }
 }
