@@ -246,6 +246,20 @@ fn a_copy_from_released_nodes_gives_way_to_its_original() {
 }
 
 #[test]
+fn a_text_that_overtakes_its_records_ends_no_pause_that_it_newly_hides() {
+    let mut first = paused_by_twenty(None);
+    let mut second = Daemon::repairing();
+    meet(&mut first, &mut second);
+
+    give(&mut first, &pause(None, &name(20), "a long piece of work", Some(200)), 2);
+    meet_through_released_nodes(&mut first, &mut second);
+    meet(&mut first, &mut second);
+
+    assert_eq!(operators(&first), names(0..21));
+    assert_eq!(operators(&second), names(0..21));
+}
+
+#[test]
 fn a_daemon_behind_released_nodes_passes_on_the_pauses_that_it_cannot_see() {
     for node in SCOPES {
         let mut first = paused_by_twenty(node);

@@ -132,7 +132,7 @@ pub struct PauseText {
     pub text: Option<String>,
     /// The id of the node. Null for all nodes.
     pub node: Option<String>,
-    /// The name under which the text lists the operators for whom it has no room. Null if it has always had room.
+    /// How the entry begins that stands for the operators for whom the text has no room. Null if it has always had room.
     pub summary_name: Option<String>,
 }
 

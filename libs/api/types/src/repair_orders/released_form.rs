@@ -30,7 +30,8 @@ use std::cmp::Reverse;
 
 /// Begins the `kind` of a request for a retry. The kind of the fault follows it.
 const RETRY_PREFIX: &str = "retry:";
-/// Begins the name of a summary. A number follows it, by which a daemon tells its own summary from another daemon's.
+/// Begins the name of a summary, such as `others #3fa9c-b12`. By the first number, a daemon tells its own summary from
+/// another daemon's. The second number changes whenever a daemon chooses anew which pauses to hide.
 const SUMMARY_PREFIX: &str = "others #";
 /// The reason of a summary. It is so short that no daemon shortens it.
 const SUMMARY_REASON: &str = "see status";
@@ -170,7 +171,9 @@ impl Pairing {
         let mut summary = None;
         let mut unknown = Vec::new();
         for share in shares {
-            if summary_name.is_some() && share.by.as_deref() == summary_name {
+            let is_summary =
+                share.by.as_deref().zip(summary_name).is_some_and(|(by, name)| by.starts_with(name));
+            if is_summary {
                 summary = Some(share);
             } else if let Some(index) = candidates.iter().position(|(full, _)| share.stands_for(full)) {
                 named.push(candidates.remove(index).1.clone());
@@ -260,8 +263,9 @@ impl Translation {
         }
 
         if now.summary.is_some() {
-            // If only the foreign text has the summary, its writer had an older text, which may hide any of the records.
-            let hidden = if before.summary.is_some() { &before.unnamed } else { &now.unnamed };
+            // Behind an unchanged summary are the same pauses as before, so any other that is missing was resumed. A
+            // summary from an older or a newer text may hide any of the records.
+            let hidden = if before.summary == now.summary { &before.unnamed } else { &now.unnamed };
             for pause in hidden {
                 if !pauses.iter().any(|other| other.has_same_owner(pause)) {
                     pauses.push(pause.clone());
@@ -340,12 +344,13 @@ impl Translation {
         ranked.sort_by_cached_key(|pause| (!may_be_named(pause), pause.source, Reverse(pause.version)));
         let nameable_count = ranked.iter().filter(|pause| may_be_named(pause)).count();
 
+        let name = format!("{summary_name}-{:03x}", version & 0xfff);
         let naming = |count: usize| {
             let (named, hidden) = ranked.split_at(count);
             let until =
                 hidden.iter().map(|pause| pause.until).max_by_key(|until| end_or_never(*until)).flatten();
             let mut shares = shares_of(named);
-            shares.push(Share { by: Some(summary_name.to_owned()), why: SUMMARY_REASON.to_owned(), until });
+            shares.push(Share { by: Some(name.clone()), why: SUMMARY_REASON.to_owned(), until });
             shares
         };
         let counts = 1..=nameable_count.min(ranked.len() - 1);
