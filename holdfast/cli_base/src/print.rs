@@ -169,8 +169,8 @@ pub fn duration(duration: Duration) -> String {
     program::units::Span::from(duration).to_string()
 }
 
-/// Formats the time in the line that ends a run, as in `12 passed in 3.3s`. Scripts read that line, so its form is fixed.
-/// Every other message uses [`program::units::Span`].
+/// Formats the time in the line that ends a run, as in `12 passed in 3.3s`. Scripts read that line, and count the
+/// words of `runs list`, so its form is fixed. Every other message uses [`program::units::Span`].
 pub fn result_time(took: Duration) -> String {
     let seconds = took.as_secs();
     match seconds {

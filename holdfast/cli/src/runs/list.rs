@@ -215,7 +215,7 @@ fn whole_table(runs: &[RunRecord]) -> Table {
             run.state.as_str().to_owned(),
             outcome_summary(run),
             print::or_dash(run.result().map(RunResult::as_str)),
-            elapsed_time(run),
+            print::result_time(elapsed_time(run)),
             run.started_at.to_string(),
             print::or_dash(run.spec.started_by.as_ref()),
         ];
@@ -237,7 +237,7 @@ fn narrow_table(runs: &[RunRecord], now: Timestamp) -> Table {
             one_line(&run.spec.name, NARROW_NAME_CHARS),
             run.result().map_or(run.state.as_str(), RunResult::as_str).to_owned(),
             outcome_summary(run),
-            elapsed_time(run),
+            print::duration(elapsed_time(run)),
             ago(now.duration_since(run.started_at)),
             user.to_owned(),
             print::or_dash(run.spec.project.as_ref()),

@@ -210,11 +210,10 @@ fn outcome_summary(run: &RunRecord) -> String {
     parts.join(", ")
 }
 
-/// Formats how long the run took, or has taken so far.
-fn elapsed_time(run: &RunRecord) -> String {
+/// Returns how long the run took, or has taken so far.
+fn elapsed_time(run: &RunRecord) -> Duration {
     let until = run.finished_at.unwrap_or_else(jiff::Timestamp::now);
-    let lasted = until.duration_since(run.began_at()).unsigned_abs();
-    print::duration(lasted)
+    until.duration_since(run.began_at()).unsigned_abs()
 }
 
 /// Formats how long it took to get the run's files to the workers, if its client recorded that.
@@ -283,7 +282,7 @@ fn show_fields(run: &RunRecord) {
         ("changed", print::or_dash(run.spec.labels.get(UNCOMMITTED_LABEL))),
         ("started", format!("{} by {}", run.started_at, print::or_dash(run.spec.started_by.as_ref()))),
         ("preparing", print::or_dash(preparation_time(run))),
-        ("took", elapsed_time(run)),
+        ("took", print::duration(elapsed_time(run))),
     ];
     for (name, value) in fields {
         if value != "-" {
