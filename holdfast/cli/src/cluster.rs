@@ -135,7 +135,7 @@ impl NodeAnswer {
             status.commit_index.to_string(),
             status.applied_index.to_string(),
             print::or_dash(status.current_leader.as_ref()),
-            print::duration(Duration::try_from_secs_f64(status.uptime_seconds).unwrap_or_default()),
+            print::result_time(Duration::try_from_secs_f64(status.uptime_seconds).unwrap_or_default()),
             api::name::one_line(&status.version, 40),
         ]
     }

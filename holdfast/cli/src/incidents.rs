@@ -6,6 +6,7 @@ use crate::id_prefix;
 use cli_base::monitor::MonitorArgs;
 use cli_base::style::Tone;
 use cli_base::{CliError, print};
+use program::units::Span;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -98,8 +99,7 @@ impl Row {
 
     /// Formats the durations for a monitor that sends only the numbers.
     fn computed_durations(&self) -> Durations {
-        let lasted =
-            self.ended_at.map(|end| print::duration(end.duration_since(self.started_at).unsigned_abs()));
+        let lasted = self.ended_at.map(|end| Span::from(end.duration_since(self.started_at).unsigned_abs()));
         // The monitor may have missed a pause while it was not observing. And a time that rounds to 0 s does not show
         // that writes never paused.
         let is_lower_bound = self.unobserved_seconds > 0.0 || self.seconds_without_writes < 0.5;

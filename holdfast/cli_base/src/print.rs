@@ -164,13 +164,8 @@ pub fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".into(), |v| v.to_string())
 }
 
-/// Formats a duration for people.
-pub fn duration(duration: Duration) -> String {
-    program::units::Span::from(duration).to_string()
-}
-
-/// Formats the time in the line that ends a run, as in `12 passed in 3.3s`. Scripts read that line, and count the
-/// words of `runs list`, so its form is fixed. Every other message uses [`program::units::Span`].
+/// Formats a time that scripts read, and whose form is therefore fixed: in the line that ends a run, as in
+/// `12 passed in 3.3s`, and in the tables whose words they count. Everything else uses [`program::units::Span`].
 pub fn result_time(took: Duration) -> String {
     let seconds = took.as_secs();
     match seconds {

@@ -23,9 +23,10 @@ use crate::files::RootSummary;
 use crate::place::{self, Place};
 use crate::times::DatedPiece;
 use crate::unpack::{self, Fetch, Job, Record, UnpackError};
-use crate::{Files, Root, size};
+use crate::{Files, Root};
 use cap_std::ambient_authority;
 use cap_std::fs::Dir;
+use program::units;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io;
@@ -61,9 +62,9 @@ pub enum Placement {
 /// Why there is no copy for a run.
 #[derive(Debug, thiserror::Error)]
 pub enum CacheError {
-    #[error("the files take {}, and this worker's cache may hold {}: raise its --cache-mb", size(*.needed_bytes), size(*.limit_bytes))]
+    #[error("the files take {}, and this worker's cache may hold {}: raise its --cache-mb", units::bytes(*.needed_bytes), units::bytes(*.limit_bytes))]
     TooSmall { needed_bytes: u64, limit_bytes: u64 },
-    #[error("other runs are using this worker's cache of {}: raise its --cache-mb", size(*.limit_bytes))]
+    #[error("other runs are using this worker's cache of {}: raise its --cache-mb", units::bytes(*.limit_bytes))]
     InUse { limit_bytes: u64 },
     #[error("{} holds other files on this worker, which Holdfast won't replace", .0.display())]
     Occupied(PathBuf),

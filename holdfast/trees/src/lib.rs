@@ -95,5 +95,3 @@ fn create_cache_folder(folder: &Path) -> std::io::Result<()> {
     }
     std::fs::write(folder.join(CACHE_TAG), "Signature: 8a477f597d28d172789f06886806bc55\n")
 }
-
-pub use program::units::bytes as size;

@@ -18,8 +18,9 @@ use crate::format::{self, Body, Index, Item, PIECE_BYTES, Part};
 use crate::hash_memory::{HashMemory, Ids};
 use crate::rules::Exclusions;
 use crate::walk::{self, Entry, Kind, Listing};
-use crate::{Role, Root, Rules, parallel, project, size, times};
+use crate::{Role, Root, Rules, parallel, project, times};
 use pieces::PieceId;
+use program::units;
 use rustix::fs::{Mode, OFlags};
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -120,7 +121,7 @@ pub enum Refusal {
     #[error(
         "there are {files} files ({}), and at most {} files or {} may be sent. Leave some out with --exclude, or \
          raise --max-send-mb or --max-send-files. The largest: {largest}",
-        size(*.bytes), .limits.files, size(.limits.bytes)
+        units::bytes(*.bytes), .limits.files, units::bytes(.limits.bytes)
     )]
     TooLarge { files: u64, bytes: u64, limits: Limits, largest: String },
     #[error("the files make more than {} pieces: leave some out with --exclude", api::tree::MAX_PIECES)]
@@ -360,8 +361,8 @@ impl Snapshot {
         let mut descriptions = Vec::new();
         for (path, FolderSize { files, bytes }) in totals.into_iter().take(LARGEST_FOLDERS) {
             descriptions.push(match files {
-                1 => format!("{} ({})", path.display(), size(bytes)),
-                _ => format!("{} ({files} files, {})", path.display(), size(bytes)),
+                1 => format!("{} ({})", path.display(), units::bytes(bytes)),
+                _ => format!("{} ({files} files, {})", path.display(), units::bytes(bytes)),
             });
         }
         descriptions.join(", ")

@@ -14,11 +14,6 @@ pub fn with_full_stop(phrase: &str) -> String {
     format!("{}.", phrase.trim_end_matches(['.', ' ']))
 }
 
-/// Formats a duration for people.
-pub fn duration(milliseconds: u64) -> String {
-    program::units::Span::from_millis(milliseconds).to_string()
-}
-
 /// The time of day, such as "02:10 UTC".
 pub fn time_of_day(at: jiff::Timestamp) -> String {
     at.strftime("%H:%M UTC").to_string()

@@ -3,9 +3,9 @@
 //! A queue that keeps shrinking is only slower than it would have been, and is no incident.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::account::words::duration;
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
+use crate::evidence::report::Span;
 use api::past::LostCapacity;
 
 /// The queue's growth must last for a number of rounds, however little time those rounds take.
@@ -39,7 +39,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
             "the queue has gone from {} to {} tasks since then, and tasks wait for {}",
             lost.waiting_before,
             lost.waiting,
-            duration(lost.waited_ms)
+            Span::from_millis(lost.waited_ms)
         ),
     ];
     vec![Finding::new(Cause::CapacityLost, Severity::Warning, streak, Vec::new(), evidence)]

@@ -4,9 +4,9 @@
 //! beside those of the single crashes, and no repair step follows from them.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::account::words::duration;
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
+use crate::evidence::report::Span;
 use api::past::{CrashingWorker, MAX_CRASHES, RepeatedCrashes};
 
 /// How long a crashed node may be away before its last count is too old to show.
@@ -75,7 +75,7 @@ fn describe(program: &str, crashes: &RepeatedCrashes) -> String {
     format!(
         "{program} has crashed or been killed {at_least}{} times in the last {}, most recently {} ago",
         crashes.count,
-        duration(crashes.first_ago_ms),
-        duration(crashes.last_ago_ms),
+        Span::from_millis(crashes.first_ago_ms),
+        Span::from_millis(crashes.last_ago_ms),
     )
 }

@@ -3,9 +3,9 @@
 //! A higher priority may be meant to do just that, so this is a fact that pages nobody.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::account::words::duration;
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
+use crate::evidence::report::Span;
 use api::past::StarvedRun;
 
 /// One finding, with a line for each run.
@@ -25,6 +25,6 @@ fn describe(run: &StarvedRun) -> String {
         "run {} ({}{owner}) has had no worker for {}, while {others} were started",
         run.run,
         run.run_id,
-        duration(run.waited_ms)
+        Span::from_millis(run.waited_ms)
     )
 }

@@ -4,10 +4,10 @@
 //! away for some seconds, so the condition must hold for longer than that.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::account::words::duration;
 use crate::detectors::detail::Detail;
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, ServiceState};
+use crate::evidence::report::Span;
 use api::cluster::Unplaceable;
 use api::past::StoppedWorkers;
 use api::worker::WorkerState;
@@ -48,7 +48,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     if worker_change.is_none()
         && let Some(stopped) = now.stopped_workers()
     {
-        let ago = duration(stopped.idle_ms.saturating_add(stopped.waited_ms));
+        let ago = Span::from_millis(stopped.idle_ms.saturating_add(stopped.waited_ms));
         let stop = format!("the last worker that could run the tasks was stopped in good order {ago} ago");
         let evidence = evidence.chain([stop]).collect();
         let finding =

@@ -15,6 +15,7 @@ use api::protection::Answer;
 use api::report::FullReport;
 use api::service::CheckIn;
 use cli_base::{CliError, print};
+use program::units::Span;
 use serde::Serialize;
 use stack::drill::Fault;
 use stack::up::Stop;
@@ -66,8 +67,7 @@ pub async fn run(cluster: &Cluster, node: &str, is_confirmed: bool, limit: Durat
     let target = Target::find(cluster, Fault::Hang, node).await?;
     if !is_confirmed {
         target.check_preconditions().await.map_err(refused)?;
-        let effect =
-            format!(" Its repair waits for Alertmanager, for {} at most.", print::duration(MAX_DELAY));
+        let effect = format!(" Its repair waits for Alertmanager, for {} at most.", Span::from(MAX_DELAY));
         target.confirm(&effect, limit)?;
     }
 

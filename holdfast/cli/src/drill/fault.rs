@@ -20,6 +20,7 @@ use cli_base::restart::{can_lose, has_caught_up};
 use cli_base::{CliError, print};
 use client::{Client, Repeat};
 use program::condition::Reason;
+use program::units::Span;
 use rustix::process::Signal;
 use serde::Serialize;
 use stack::drill::Fault;
@@ -252,8 +253,7 @@ impl<'a> Target<'a> {
 
         let mut text =
             format!("This {verb} {node} (pid {pid}{unit}) of cluster {}.{effect}", self.cluster.id);
-        text +=
-            &format!("\nIf no repair comes within {}, the drill undoes the failure.", print::duration(limit));
+        text += &format!("\nIf no repair comes within {}, the drill undoes the failure.", Span::from(limit));
         print::say(&print::visible(&format!("{text}\nType the node's name to go on:")));
 
         let mut answer = String::new();
@@ -377,7 +377,7 @@ impl<'a> Target<'a> {
             // The deadline has priority, because a node that returns after the deadline was started by the guard.
             biased;
             () = sleep_until((began + limit).into()) => {
-                Err(format!("{node} was not repaired within {}", print::duration(limit)))
+                Err(format!("{node} was not repaired within {}", Span::from(limit)))
             }
             why = stop.recv() => Err(format!("it was interrupted by {why}")),
             why = self.keep_writing(&mut longest_write_gap) => Err(why),
@@ -428,7 +428,7 @@ impl<'a> Target<'a> {
                 break;
             }
         }
-        format!("the cluster accepted no write for {}", print::duration(OUTAGE_LIMIT))
+        format!("the cluster accepted no write for {}", Span::from(OUTAGE_LIMIT))
     }
 
     /// Prints what the recovery daemons report about the node, and records when the first report came. Returns only if

@@ -8,6 +8,7 @@ use super::status::{describe_unpaused_repair, paused_node_line};
 use cli_base::roll_call::{ANSWER_LIMIT as NODE_LIMIT, RollCall};
 use cli_base::{CliError, EXIT_NOT_SO, connection, print};
 use program::shell_word;
+use program::units::Span;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
@@ -140,7 +141,7 @@ fn pause_message(node: Option<&str>, lasts_seconds: Option<u32>) -> String {
     let of_node = node.map(|node| format!(" of {node}")).unwrap_or_default();
     let mut end = format!("until {}", resume_command(node));
     if let Some(seconds) = lasts_seconds {
-        end = format!("for {}, or {end}", print::duration(Duration::from_secs(seconds.into())));
+        end = format!("for {}, or {end}", Span::from(Duration::from_secs(seconds.into())));
     }
     format!("automatic repair{of_node} is paused {end}; alerts continue")
 }

@@ -2,8 +2,8 @@
 
 use cli_base::print;
 use cli_base::style::{Palette, Tone};
+use program::units::Span;
 use std::collections::BTreeSet;
-use std::time::Duration;
 use triage::evidence::daemon_api::Plan;
 
 /// How much the command prints about each plan.
@@ -39,7 +39,7 @@ pub(super) fn headline(plans: &[&Plan]) -> String {
         if nodes.is_empty() { String::new() } else { format!(" on {}", Vec::from_iter(nodes).join(", ")) };
 
     let age_ms = plans.iter().map(|plan| plan.age_ms).max().unwrap_or_default();
-    let age = print::duration(Duration::from_millis(age_ms));
+    let age = Span::from_millis(age_ms);
 
     format!("{}{on_nodes}, for {age}  [{}]", plans[0].title(), incident_id(plans[0]))
 }

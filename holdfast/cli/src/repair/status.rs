@@ -8,6 +8,7 @@ use api::repair_orders::Pause;
 use cli_base::style::{Palette, Tone};
 use cli_base::verdict::{SourcedVerdict, VerdictArgs};
 use cli_base::{CliError, EXIT_NOT_SO, print};
+use program::units::Span;
 use reqwest::Method;
 use serde_json::{Value, json};
 use triage::evidence::daemon_api::{DaemonHealth, Plan};
@@ -111,7 +112,7 @@ fn daemon_summary(health: &DaemonHealth, palette: Palette) -> String {
 
     let freshness = match health.last_round_at {
         Some(last_round_at) => {
-            let age = print::duration(jiff::Timestamp::now().duration_since(last_round_at).unsigned_abs());
+            let age = Span::from(jiff::Timestamp::now().duration_since(last_round_at).unsigned_abs());
             format!("as of {age} ago")
         }
         None => "not checked yet".to_owned(),

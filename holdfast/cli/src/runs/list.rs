@@ -12,6 +12,7 @@ use cli_base::{CliError, ClusterArgs, print};
 use client::Client;
 use jiff::{SignedDuration, Timestamp};
 use program::percent_encode;
+use program::units::Span;
 
 /// The most characters of a run's name in the table for a narrow terminal.
 const NARROW_NAME_CHARS: usize = 26;
@@ -237,7 +238,7 @@ fn narrow_table(runs: &[RunRecord], now: Timestamp) -> Table {
             one_line(&run.spec.name, NARROW_NAME_CHARS),
             run.result().map_or(run.state.as_str(), RunResult::as_str).to_owned(),
             outcome_summary(run),
-            print::duration(elapsed_time(run)),
+            Span::from(elapsed_time(run)).to_string(),
             ago(now.duration_since(run.started_at)),
             user.to_owned(),
             print::or_dash(run.spec.project.as_ref()),

@@ -25,6 +25,7 @@ use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use client::Client;
 use engine::run_record::{PagesArgs, end, project_of};
 use program::percent_encode;
+use program::units::Span;
 use runners::runner_failure_of_task;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -219,7 +220,7 @@ fn elapsed_time(run: &RunRecord) -> Duration {
 /// Formats how long it took to get the run's files to the workers, if its client recorded that.
 fn preparation_time(run: &RunRecord) -> Option<String> {
     let seconds: f64 = run.spec.labels.get(PREPARING_LABEL)?.parse().ok()?;
-    Duration::try_from_secs_f64(seconds).ok().map(print::duration)
+    Duration::try_from_secs_f64(seconds).ok().map(|took| Span::from(took).to_string())
 }
 
 /// The output of `runs show --json`.
@@ -282,7 +283,7 @@ fn show_fields(run: &RunRecord) {
         ("changed", print::or_dash(run.spec.labels.get(UNCOMMITTED_LABEL))),
         ("started", format!("{} by {}", run.started_at, print::or_dash(run.spec.started_by.as_ref()))),
         ("preparing", print::or_dash(preparation_time(run))),
-        ("took", print::duration(elapsed_time(run))),
+        ("took", Span::from(elapsed_time(run)).to_string()),
     ];
     for (name, value) in fields {
         if value != "-" {
@@ -487,7 +488,7 @@ impl SlowCommand {
         }
 
         let row = |test: &RunTest| {
-            let took = print::duration(Duration::from_secs_f64(test.result.seconds.max(0.0)));
+            let took = print::result_time(Duration::from_secs_f64(test.result.seconds.max(0.0)));
             [took, print::name(&test.result.test), test.worker_id.clone()]
         };
         print::table(["TOOK", "TEST", "WORKER"], page.tests.iter().map(row));

@@ -11,9 +11,9 @@ use api::worker::{ID_LABEL, WorkerList, WorkerRecord};
 use cli_base::style::Tone;
 use cli_base::{CliError, ClusterArgs, print};
 use client::Client;
+use program::units::Span;
 use serde::de::DeserializeOwned;
 use std::io::IsTerminal;
-use std::time::Duration;
 use triage::workers::{ListedWorker, StateFilter, WorkerFilter, WorkerHealth};
 
 /// The most workers that a terminal gets without `--all`.
@@ -178,7 +178,7 @@ fn notes_on_workers(workers: &[&ListedWorker<'_>], work: &Work, is_terminal: boo
 fn note_on_last_error(worker: &ListedWorker<'_>) -> Option<String> {
     let recent = worker.recent?;
     let error = recent.last_error.as_ref()?;
-    let age = print::duration(Duration::from_millis(recent.last_error_ago_ms?));
+    let age = Span::from_millis(recent.last_error_ago_ms?);
     Some(format!("{}: last error, {age} ago: {error}", worker.record.worker_id))
 }
 
@@ -218,7 +218,7 @@ fn slots(load: &PoolLoad) -> String {
 }
 
 fn tasks_and_time(waiting: &WaitingTasks) -> String {
-    let longest = print::duration(Duration::from_millis(waiting.longest_ms));
+    let longest = Span::from_millis(waiting.longest_ms);
     format!("{}, up to {longest}", print::counted(waiting.tasks as usize, "task"))
 }
 

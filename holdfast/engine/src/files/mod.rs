@@ -18,6 +18,7 @@ use api::ErrorCode;
 use api::tree::PieceList;
 use cli_base::{CliError, print};
 use client::Client;
+use program::units;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -153,7 +154,7 @@ impl Sources {
                 return taken.map(Arc::new).map_err(|error| CliError::CouldNotTell(error.to_string()));
             }
 
-            let read_so_far = trees::size(read_bytes.load(Ordering::Relaxed));
+            let read_so_far = units::bytes(read_bytes.load(Ordering::Relaxed));
             screen.remark(&format!("reading the files: {read_so_far} so far"));
         }
     }
@@ -221,6 +222,6 @@ fn describe_root(root: &trees::snapshot::RootSnapshot) -> Option<String> {
     let contents = root.contents.as_ref().filter(|contents| contents.entries > 0)?;
     let path = print::visible(&root.root.path.to_string_lossy());
     let files = print::counted(contents.entries as usize, "file");
-    let size = trees::size(contents.bytes);
+    let size = units::bytes(contents.bytes);
     Some(format!("{path} ({files}, {size})"))
 }

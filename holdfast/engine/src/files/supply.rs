@@ -18,6 +18,7 @@ use cli_base::print;
 use client::{Client, ClientError};
 use futures_util::StreamExt;
 use pieces::PieceId;
+use program::units::{self, Span};
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -54,7 +55,7 @@ pub enum SupplyError {
     Changed(String),
     #[error(
         "the files don't fit into the nodes' cache of {}: leave some out with --exclude, or raise piece_cache_mb",
-        trees::size(*.0)
+        units::bytes(*.0)
     )]
     CacheTooSmall(u64),
     #[error("the files can't be sent: {0}")]
@@ -270,8 +271,8 @@ impl<'a> Supply<'a> {
             done_bytes += snapshot.bytes_of(id);
             if shown_at.elapsed() >= PROGRESS_EVERY {
                 shown_at = Instant::now();
-                let done = trees::size(done_bytes);
-                let total = trees::size(total_bytes);
+                let done = units::bytes(done_bytes);
+                let total = units::bytes(total_bytes);
                 self.screen.remark(&format!("sending the files: {done} of {total}"));
             }
         }
@@ -339,7 +340,7 @@ fn pause_before_first_check(offered_at: Instant) -> Duration {
 fn what_was_sent(snapshot: &Snapshot, sent: &[PieceId], packed_bytes: u64, took: Duration) -> String {
     let sent: HashSet<&PieceId> = sent.iter().collect();
     let sent_count = |root: &RootSnapshot| root.piece_ids().filter(|id| sent.contains(id)).count();
-    let cost = format!("{} compressed, in {}", trees::size(packed_bytes), print::duration(took));
+    let cost = format!("{} compressed, in {}", units::bytes(packed_bytes), Span::from(took));
 
     // A root counts as new if more than half of its pieces had to be sent. If one is new, the message lists every root
     // of which a piece was sent.

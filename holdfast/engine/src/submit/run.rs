@@ -15,6 +15,7 @@ use crate::differences::mentions::Mentions;
 use crate::differences::{self, Difference};
 use cli_base::print::Stream;
 use cli_base::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
+use program::units::Span;
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -342,7 +343,7 @@ impl<'a> Run<'a> {
         let line = print::visible(&shortened);
 
         let count = running.len();
-        let lasted = print::duration(longest.since.elapsed());
+        let lasted = Span::from(longest.since.elapsed());
         let worker = print::visible(&longest.worker_id);
         format!("{progress}; {count} running, the longest for {lasted} on {worker}: {line}")
     }

@@ -8,6 +8,7 @@ use api::run::RunningBatches;
 use api::worker::WorkerActivities;
 use cli_base::print;
 use client::Client;
+use program::units::Span;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -57,7 +58,7 @@ async fn describe_one_wait(client: &Client, run: u64, screen: &Screen) -> Infall
             let number = batch.task_id.rsplit('-').next().unwrap_or_default().trim_start_matches('0');
             format!("batch {number} on {}: {}", batch.worker_id, batch.test.as_deref().unwrap_or("starting"))
         });
-        let heading = format!("no result for {}; now running:", print::duration(began.elapsed()));
+        let heading = format!("no result for {}; now running:", Span::from(began.elapsed()));
         screen.remark(&bounded_list(heading, lines, batches.len()));
     }
 }

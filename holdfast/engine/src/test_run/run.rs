@@ -46,6 +46,7 @@ use cli_base::verdict::VerdictArgs;
 use cli_base::{CliError, print};
 use client::{Client, Repeat};
 use outbox::Outbox;
+use program::units::Span;
 use questions::Question;
 use runners::{ALONE, BatchContext, Controller, Errand, IdentityAndGroup, ListedTest, Listing, Runner};
 use serde_json::json;
@@ -284,7 +285,7 @@ impl<'a> Run<'a> {
         let estimate = if history.is_known() {
             let order = if self.context.stays { "" } else { ", longest first" };
             let duration = Duration::from_secs_f64(total_seconds / self.workers.slots() as f64);
-            format!("{order}; about {}", print::duration(duration))
+            format!("{order}; about {}", Span::from(duration))
         } else {
             String::new()
         };

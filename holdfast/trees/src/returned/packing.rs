@@ -3,8 +3,8 @@
 use super::find::{Written, WrittenFile};
 use super::manifest::{ListedFile, Manifest};
 use super::{MAX_BATCH_BYTES, MAX_FILE_BYTES, MAX_FILES, MAX_PATH_BYTES, PIECE_BYTES, Receipt};
-use crate::size;
 use pieces::PieceId;
+use program::units;
 use std::io::{self, Read};
 
 /// How files in the formats zip, gzip, zstd, xz and bzip2 begin.
@@ -91,9 +91,9 @@ fn read(
 
 fn check_room(bytes: u64, receipt: &Receipt) -> io::Result<()> {
     let why = if bytes > MAX_FILE_BYTES {
-        format!("it has {}, and a file may have {}", size(bytes), size(MAX_FILE_BYTES))
+        format!("it has {}, and a file may have {}", units::bytes(bytes), units::bytes(MAX_FILE_BYTES))
     } else if receipt.bytes + bytes > MAX_BATCH_BYTES {
-        format!("a batch may return {}", size(MAX_BATCH_BYTES))
+        format!("a batch may return {}", units::bytes(MAX_BATCH_BYTES))
     } else if receipt.files.count == MAX_FILES {
         format!("a batch may return {MAX_FILES} files")
     } else {

@@ -31,6 +31,7 @@ use crate::run_remains::Remains;
 use crate::{attempt, blocked_start};
 use own_files::OwnFiles;
 use parking_lot::Mutex;
+use program::units;
 use runners::{PreparedFiles, View};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -370,7 +371,7 @@ impl Progress {
 
     /// What a run's page shows in place of the running test.
     pub fn describe(&self) -> String {
-        format!("preparing the files, {} fetched", trees::size(self.written_bytes.load(Ordering::Relaxed)))
+        format!("preparing the files, {} fetched", units::bytes(self.written_bytes.load(Ordering::Relaxed)))
     }
 }
 

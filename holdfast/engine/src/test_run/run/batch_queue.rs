@@ -28,6 +28,7 @@ use crate::test_run::unfinished_batches::Batch;
 use api::run::{BatchResult, TestResult};
 use api::task::{AttemptOutcome, TaskRecord, TaskState};
 use cli_base::print;
+use program::units::Span;
 use runners::{ALONE, BatchReport, Controller, ListedTest, Listing, Runner, Supplement};
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::rc::Rc;
@@ -616,7 +617,7 @@ impl Observer for BatchQueue<'_> {
     }
 
     fn unreachable(&mut self, silent_for: Duration, why: &str) {
-        let left = print::duration(GIVE_UP_RUNNING.saturating_sub(silent_for));
+        let left = Span::from(GIVE_UP_RUNNING.saturating_sub(silent_for));
         self.screen.set_activity(format!(
             "paused: the cluster has no leader or can't be reached; still trying for {left}: {why}"
         ));
