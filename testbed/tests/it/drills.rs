@@ -79,6 +79,14 @@ fn a_fault_that_nobody_repairs_is_undone_even_if_the_drill_is_killed() {
         );
         assert!(node.is_alive());
 
+        let mut hang =
+            holdfast(&site, "drill hang --node node-2 --yes").stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(hang.stderr.take().unwrap()).lines().map(Result::unwrap);
+        assert!(lines.next().unwrap().contains("froze node-2"));
+        assert!(node.signal(rustix::process::Signal::CONT));
+        assert!(lines.any(|line| line.contains("thawed by something else")));
+        assert_eq!(hang.wait().unwrap().code(), Some(1));
+
         let mut drill =
             holdfast(&site, "drill crash --node node-2 --yes").stderr(Stdio::piped()).spawn().unwrap();
         let said = BufReader::new(drill.stderr.as_mut().unwrap()).lines().next().unwrap().unwrap();

@@ -25,8 +25,8 @@ use tokio::time::sleep;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a daemon may take to learn of the drill. One that nothing wakes examines the cluster every 30 seconds.
 const PROMISE_LIMIT: Duration = Duration::from_secs(35);
-/// If no daemon reports on the drill for this long, the fault is undone.
-const SILENCE_LIMIT: Duration = Duration::from_secs(10);
+/// If no daemon reports on the drill in this many polls in a row, the fault is undone.
+const MAX_SILENT_POLLS: u32 = 40;
 /// How long the daemon may take to verify its repair, once the node has caught up.
 const VERIFY_LIMIT: Duration = Duration::from_secs(15);
 
@@ -230,12 +230,11 @@ impl DrillRun<'_> {
 
     /// Keeps `links` current. Returns only if the daemons have fallen silent, with a message that says so.
     async fn follow_daemons(&mut self) -> String {
-        let mut heard_at = Instant::now();
-        while heard_at.elapsed() < SILENCE_LIMIT {
+        // Polls are counted instead of time, so that a command that was suspended does not blame the daemon.
+        let mut silent_polls = 0;
+        while silent_polls < MAX_SILENT_POLLS {
             sleep(POLL_INTERVAL).await;
-            if self.update_links().await {
-                heard_at = Instant::now();
-            }
+            silent_polls = if self.update_links().await { 0 } else { silent_polls + 1 };
         }
         format!("the recovery daemon of {} has stopped reporting", self.drill.node)
     }

@@ -382,6 +382,7 @@ impl<'a> Target<'a> {
             why = stop.recv() => Err(format!("it was interrupted by {why}")),
             why = self.keep_writing(&mut longest_write_gap) => Err(why),
             why = self.follow_daemons(&mut detected_at) => Err(why),
+            () = self.until_thawed() => Err(format!("{node} was thawed by something else before any repair")),
             at = self.until_restarted() => Ok(at),
         };
 
@@ -468,6 +469,19 @@ impl<'a> Target<'a> {
 
         sleep(LINGER).await;
         caught_up_at
+    }
+
+    /// Waits until the process that got the fault has been answering for [`LINGER`]. No repair will come then. A shorter
+    /// time proves nothing, because a restart may let the process run while it ends.
+    async fn until_thawed(&self) {
+        let mut silent_at = Instant::now();
+        while silent_at.elapsed() < LINGER {
+            sleep(POLL_INTERVAL).await;
+            let status = self.client.get::<Status>("/api/status").await;
+            if !status.is_ok_and(|status| status.boot_nonce == self.status_before.boot_nonce) {
+                silent_at = Instant::now();
+            }
+        }
     }
 
     /// Waits until the node answers and has caught up.
