@@ -221,7 +221,7 @@ impl<'a> Target<'a> {
             let request =
                 other.post::<_, CheckInAnswer>("/api/admin/check_in", &anonymous, Repeat::Idempotent);
             let answer =
-                request.await.map_err(|e| format!("can't ask another node whether repair is paused: {e}"))?;
+                request.await.map_err(|e| format!("the request to another node has failed, so the cluster may not be able to spare this one: {e}"))?;
             if answer.maintenance {
                 return Err("maintenance is on; to end it: holdfast maintenance disable".into());
             }

@@ -162,6 +162,7 @@ fn prometheus(evidence: &Evidence, node: &str) -> Check {
             ),
             "Check that Prometheus runs, and what its page /targets says.",
         ),
+        Listing::NotAskedYet => unknown("the wait was too short to tell"),
         _ if evidence.is_scraped => unknown("Prometheus scrapes the daemon, but its alert was not seen"),
         _ => unknown("Prometheus has not scraped the daemon lately"),
     }
@@ -227,7 +228,7 @@ fn webhook(evidence: &Evidence, node: &str) -> Check {
             "Check that the receiver lists this daemon with the right URL and CA, and that the route has no long \
              `group_wait` or `group_interval`. Alertmanager's log has any error.",
         ),
-        None => unknown(format!("no alert about {node} has arrived")),
+        None => unknown(format!("no alert about {node} arrived during the wait")),
     }
 }
 
