@@ -153,7 +153,7 @@ fn may_listen(port: u16) -> bool {
     !connection.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
-/// Whether a node has recently been started on this machine, and does not listen yet.
+/// Whether a node that may get the default port has recently been started on this machine, and does not listen yet.
 fn is_node_starting() -> bool {
     let Some(uptime) = program::proc_files::uptime() else { return false };
     let Ok(processes) = procfs::process::all_processes() else { return false };
@@ -164,7 +164,30 @@ fn is_node_starting() -> bool {
         started.is_some_and(|seconds| uptime < Duration::from_secs(seconds) + MAX_START_AGE)
     };
     let is_node = |process: &Process| process.cmdline().is_ok_and(|words| starts_node(&words));
-    processes.flatten().any(|process| is_node(&process) && is_young(&process) && !is_listening(&process))
+    let mut young_nodes = processes.flatten().filter(|process| is_young(process) && is_node(process));
+    young_nodes.any(|node| !will_listen_elsewhere(&node) && !is_listening(&node))
+}
+
+/// Whether the node is known to be in another network namespace, or to have a config with another port.
+fn will_listen_elsewhere(node: &Process) -> bool {
+    let folder = PathBuf::from(format!("/proc/{}", node.pid));
+    let namespace = |folder: &Path| folder.join("ns/net").read_link().ok();
+    if namespace(&folder).is_some_and(|other| Some(other) != namespace(Path::new("/proc/self"))) {
+        return true;
+    }
+
+    let words = node.cmdline().unwrap_or_default();
+    configured_port(&words, &folder.join("cwd")).is_some_and(|port| port != u64::from(DEFAULT_PORTS[0]))
+}
+
+/// The port in the config file that a node's command line names. A relative path begins at `cwd`.
+fn configured_port(words: &[String], cwd: &Path) -> Option<u64> {
+    let config = cwd.join(words.iter().skip_while(|word| *word != "--config").nth(1)?);
+    // Reading a pipe would take the config away from the node.
+    if !config.is_file() {
+        return None;
+    }
+    program::config::read_object(&config).ok()?.get("port")?.as_u64()
 }
 
 /// Whether this command line starts a node. `coordinator` does so unless it is given a subcommand.
@@ -208,6 +231,16 @@ mod tests {
         for line in ["coordinator status", "holdfast worker", "holdfast", "vi coordinator"] {
             assert!(!starts(line), "{line}");
         }
+    }
+
+    #[test]
+    fn a_nodes_port_is_read_from_its_config() {
+        let cwd = tempfile::tempdir().unwrap();
+        std::fs::write(cwd.path().join("a.json"), r#"{"port": 9000}"#).unwrap();
+        let port = |file: &str| configured_port(&["coordinator", "--config", file].map(str::to_owned), cwd.path());
+
+        assert_eq!(port("a.json"), Some(9000));
+        assert_eq!(port("missing.json"), None);
     }
 
     #[test]
