@@ -75,7 +75,7 @@ impl JsonError {
     /// Prints the document if the command line asks for JSON. Print the text for people first, so that this line is last.
     pub fn print(&self) {
         if IS_JSON_WANTED.load(Ordering::Relaxed) {
-            print::say(&json!({ "error": self }).to_string());
+            print::say_verbatim(&json!({ "error": self }).to_string());
         }
     }
 }

@@ -237,7 +237,8 @@ mod tests {
     fn a_nodes_port_is_read_from_its_config() {
         let cwd = tempfile::tempdir().unwrap();
         std::fs::write(cwd.path().join("a.json"), r#"{"port": 9000}"#).unwrap();
-        let port = |file: &str| configured_port(&["coordinator", "--config", file].map(str::to_owned), cwd.path());
+        let port =
+            |file: &str| configured_port(&["coordinator", "--config", file].map(str::to_owned), cwd.path());
 
         assert_eq!(port("a.json"), Some(9000));
         assert_eq!(port("missing.json"), None);

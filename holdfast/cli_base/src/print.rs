@@ -50,8 +50,13 @@ pub fn lost_output() -> Option<&'static std::io::Error> {
     LOST_OUTPUT.get()
 }
 
-/// Prints a line on standard error.
+/// Prints a remark on standard error. On a terminal, long lines are broken to fit.
 pub fn say(text: &str) {
+    say_verbatim(&wrap::fitted(text, wrap::columns_of(std::io::stderr())));
+}
+
+/// Prints a document, or a program's output, on standard error without breaking its lines.
+pub fn say_verbatim(text: &str) {
     let text = Palette::of_stderr().labelled(text);
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
@@ -64,8 +69,8 @@ pub fn error(text: &str) {
     let label = Palette::of_stderr().paint(Tone::Bad, &format!("{}:", program()));
 
     // A message of several lines is laid out already, or quotes another program.
-    let columns = wrap::columns_of(std::io::stderr()).filter(|_| !text.contains('\n'));
-    say(&wrap::fitted(&format!("{label} {text}"), columns));
+    let message = format!("{label} {text}");
+    if text.contains('\n') { say_verbatim(&message) } else { say(&message) }
 }
 
 /// The stream on which a command reports to people. That is standard error if standard output carries a file or JSON.
@@ -80,7 +85,7 @@ impl Stream {
     pub fn writer(self) -> fn(&str) {
         match self {
             Stream::Out => verbatim,
-            Stream::Err => say,
+            Stream::Err => say_verbatim,
         }
     }
 

@@ -158,8 +158,8 @@ impl Screen {
     pub fn say(&self, text: &str) {
         self.last_line_at.set(Instant::now());
         match &*self.bar.borrow() {
-            Some(bar) => bar.suspend(|| print::say(text)),
-            None => print::say(text),
+            Some(bar) => bar.suspend(|| print::say_verbatim(text)),
+            None => print::say_verbatim(text),
         }
     }
 

@@ -86,7 +86,7 @@ pub fn show(conclusion: &Conclusion, out: fn(&str)) {
         out(print::visible_in_colour(&conclusion.out).trim_end());
     }
     if !conclusion.err.trim().is_empty() {
-        print::say(print::visible_in_colour(&conclusion.err).trim_end());
+        print::say_verbatim(print::visible_in_colour(&conclusion.err).trim_end());
     }
 
     for kind in &conclusion.lost {

@@ -904,7 +904,7 @@ fn print_early_end(ended: &RunOutcome) {
         RunOutcome::Cancelled(why) => print::say(&format!("the run was cancelled: {}", print::visible(why))),
         RunOutcome::EnoughFailures => print::say("ended early: enough tests have failed"),
         RunOutcome::Signal(what) => print::say(&format!("{what}; what had not ended was cancelled")),
-        RunOutcome::NotRun(why) => print::say(&print::visible(why)),
+        RunOutcome::NotRun(why) => print::say_verbatim(&print::visible(why)),
         RunOutcome::Unknown(why) => {
             print::say(&format!("the end of the run is unknown: {}", print::visible(why)))
         }
