@@ -103,10 +103,8 @@ pub(super) fn judge(present: Option<&PoolLoad>, usage: Option<&PoolUse>) -> Verd
             return verdict(Need::More, sentence);
         }
         if is_notable(for_slot) && recorded_need != Some(Need::More) {
-            let sentence = format!(
-                "Right now, {} and no slot is free: more workers would help{first_step}.",
-                waits(for_slot)
-            );
+            let sentence =
+                format!("Right now, {} for a slot: more workers would help{first_step}.", waits(for_slot));
             return verdict(Need::MoreAtPeaks, sentence);
         }
 

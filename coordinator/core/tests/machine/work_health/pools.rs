@@ -34,6 +34,21 @@ fn a_task_that_two_pools_could_take_counts_once_in_the_total() {
 }
 
 #[test]
+fn slots_between_two_short_tasks_are_no_room_unless_a_resource_is_scarcer() {
+    for (options, lacks_slots) in [("", true), ("resources=db:1", false)] {
+        let mut farm = Farm::of(&["a resources=db:1"]);
+        farm.task = options;
+        farm.submit(100);
+        // Each step of the farm ends after the results, and before the next assignment.
+        farm.run(1, 0, |_, _| Pass(50));
+
+        let total = farm.machine.pool_survey(farm.machine.log_ms()).pools().total;
+        assert_eq!(total.used_slots, 0);
+        assert_eq!(total.waiting_for_slot.tasks > 0, lacks_slots, "{total:?}");
+    }
+}
+
+#[test]
 fn a_mistyped_label_is_no_lack_of_slots() {
     let mut farm = Farm::of(&["a labels=gpu:yes"]);
     let pools = pools_after(&mut farm, 3, "labels=gpu:yse");
