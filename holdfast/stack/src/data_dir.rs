@@ -74,12 +74,13 @@ pub(crate) fn prepare(layout: &Layout, keep: bool) -> Result<FolderLock, Error> 
 fn delete_last_start(layout: &Layout) -> Result<(), Error> {
     say!("deleting the data of the last start in {}", layout.data.display());
     say!("no copy is kept, so only a backup can bring it back; other files in that folder stay");
-    if !layout.data.join(generated::BASELINES).exists() {
-        say!("any edits to its config files are deleted too");
-    }
     for file in generated::edited_files(&layout.data) {
         let copy = generated::save_copy(&layout.data, &file)?;
         say!("your edited {} is now {}", file.display(), copy.display());
+    }
+    for file in configs_without_baseline(layout) {
+        let copy = generated::save_copy(&layout.data, &file)?;
+        say!("{} may be yours, and is now {}", file.display(), copy.display());
     }
 
     generated::forget_baselines(&layout.data)?;
@@ -89,6 +90,22 @@ fn delete_last_start(layout: &Layout) -> Result<(), Error> {
         removed.map_err(Error::io(format!("delete {}", path.display())))?;
     }
     Ok(())
+}
+
+/// The configs that a fresh start deletes, and that this release has not generated: the user has added them, or an
+/// earlier release wrote them and the user may have edited them since.
+fn configs_without_baseline(layout: &Layout) -> Vec<PathBuf> {
+    let observability = layout.data.join("observability");
+    let mut files = files_of_last_start(layout);
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
+    files.extend(content(&observability).chain(content(&observability.join("rules"))));
+
+    let has_baseline = |path: &Path| {
+        let relative = path.strip_prefix(&layout.data).unwrap_or(path);
+        layout.data.join(generated::BASELINES).join(relative).exists()
+    };
+    files.retain(|path| path.is_file() && !has_baseline(path) && !path.ends_with("webhook_token"));
+    files
 }
 
 /// Returns the paths that a fresh start would delete. Fails if a fresh start would refuse the folder.
@@ -151,6 +168,21 @@ mod tests {
         assert!(node.exists());
         prepare(&layout, false).unwrap();
         assert!(foreign.exists() && !node.exists());
+    }
+
+    #[test]
+    fn a_fresh_start_keeps_a_copy_of_a_rule_that_the_user_has_added() {
+        let folder = tempfile::tempdir().unwrap();
+        let layout = layout(folder.path());
+        let rules = folder.path().join("observability/rules");
+        std::fs::create_dir_all(&rules).unwrap();
+        std::fs::write(rules.join("mine.yml"), "groups: []").unwrap();
+        Record::new(layout.clone()).write().unwrap();
+
+        prepare(&layout, false).unwrap();
+
+        assert!(!rules.exists());
+        assert_eq!(std::fs::read_to_string(folder.path().join("replaced/mine.yml.1")).unwrap(), "groups: []");
     }
 
     #[test]

@@ -18,8 +18,8 @@ pub(crate) const BASELINES: &str = ".generated";
 /// The folder for copies of the files whose edits were dropped.
 const COPIES: &str = "replaced";
 
-/// The keys by which `up` finds a node. An edit to one of them is dropped.
-const PINNED_KEYS: [&str; 3] = ["node_id", "port", "prometheus_port"];
+/// The keys by which `up` and the daemon find a program and its data. An edit to one of them is dropped.
+const PINNED_KEYS: [&str; 5] = ["node_id", "port", "prometheus_port", "data_dir", "listen"];
 /// In a JSON config without a baseline, these values are taken for generated: they depend on flags, ports and paths.
 const DERIVED_VALUES: [&str; 13] = [
     "/port",
