@@ -107,14 +107,23 @@ fn is_configured() -> bool {
     let has_variable = VARIABLES.iter().any(|name| connection::variable(name).is_some());
 
     // These files count even if this user may not read them.
-    let installed = [Service::Node.config(), site::HOST_PROFILE, site::RECORD];
-    let is_cluster_host = installed.iter().any(|path| Path::new(path).exists());
+    let installed = [site::HOST_PROFILE, site::RECORD];
+    let is_cluster_host = installed.iter().any(|path| Path::new(path).exists())
+        || Path::new(Service::Node.config()).parent().is_some_and(may_hold_config);
 
     has_flag
         || has_variable
         || is_cluster_host
         || !connection::names_no_cluster()
         || registry::running().is_some()
+}
+
+/// Whether `folder` has a config, or can't be listed. A node's config may have any name.
+fn may_hold_config(folder: &Path) -> bool {
+    match std::fs::read_dir(folder) {
+        Ok(entries) => entries.flatten().any(|entry| entry.path().extension().is_some_and(|end| end == "json")),
+        Err(error) => error.kind() == ErrorKind::PermissionDenied,
+    }
 }
 
 /// Watches until something listens, or until there has been no sign of a cluster for `grace`. Returns true in the latter
