@@ -121,7 +121,9 @@ fn is_configured() -> bool {
 /// Whether `folder` has a config, or can't be listed. A node's config may have any name.
 fn may_hold_config(folder: &Path) -> bool {
     match std::fs::read_dir(folder) {
-        Ok(entries) => entries.flatten().any(|entry| entry.path().extension().is_some_and(|end| end == "json")),
+        Ok(entries) => {
+            entries.flatten().any(|entry| entry.path().extension().is_some_and(|end| end == "json"))
+        }
         Err(error) => error.kind() == ErrorKind::PermissionDenied,
     }
 }
