@@ -80,7 +80,9 @@ fn who_was_told(alerts: &IncidentAlerts) -> Option<(Reach, String)> {
     }
     let routed = BTreeSet::from_iter(alerts.routings.iter().flat_map(Routing::notified).map(String::as_str));
     if !routed.is_empty() {
-        sentences.push(format!("Alertmanager routed an alert to {}.", Vec::from_iter(routed).join(" and ")));
+        let noun = if routed.len() == 1 { "receiver" } else { "receivers" };
+        let names = Vec::from_iter(routed).join("” and “");
+        sentences.push(format!("Alertmanager routed an alert to its {noun} “{names}”."));
     }
     if !sentences.is_empty() {
         return Some((Reach::Told, sentences.join(" ")));
@@ -150,9 +152,9 @@ fn why_nothing_was_sent(record: &IncidentRecord, alerts: &IncidentAlerts) -> (Re
         IncidentOutcome::Repaired | IncidentOutcome::SelfRepaired if !needed_person => {
             (Reach::NotNeeded, "Holdfast repaired it, and needed no person")
         }
-        _ if !needed_person => (Reach::NotNeeded, "it did not need a person"),
+        _ if !needed_person => (Reach::NotNeeded, "no person was needed"),
         _ if was_brief => {
-            (Reach::NotNeeded, "it ended within the 10 seconds that a daemon waits before it alerts")
+            (Reach::NotNeeded, "it ended within 10 seconds of being confirmed, before an alert was due")
         }
         _ if alerts.receivers.is_empty() => {
             (Reach::Nobody, "the recovery daemons have no receiver for alerts")
