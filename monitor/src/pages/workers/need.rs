@@ -50,6 +50,8 @@ pub(super) fn section(
         let usage = uses.get(name);
         let verdict = judge(present.and_then(|pools| pools.pools.get(name)), usage);
         let load = load_of(all.iter().filter(|worker| worker.pool == name));
+        // A pool is also absent if its workers now count under another name, such as `other`.
+        let is_present = all.iter().any(|worker| worker.pool == name);
         let of_pool = WorkerFilter { pool: name.to_owned(), ..WorkerFilter::default() };
 
         let rank = (verdict.need.unwrap_or(Need::Enough), std::cmp::Reverse(load.slots));
@@ -57,7 +59,7 @@ pub(super) fn section(
             name: name.to_owned(),
             href: wanted.with_filter(of_pool).href() + "#over-time",
             is_chosen: wanted.filter.pool == name,
-            size: size(&load),
+            size: if is_present { size(&load) } else { "Known only from the history".to_owned() },
             answer: mark(verdict.need),
             sentence: verdict.sentence,
             used: usage.and_then(|usage| usage.used_percent).map_or("–".to_owned(), percent),
