@@ -118,12 +118,14 @@ fn is_configured() -> bool {
         || registry::running().is_some()
 }
 
-/// Whether `folder` has a config, or can't be listed. A node's config may have any name.
+/// Whether `folder` has a config, or can't be listed. A node's config may have any name. The monitor's proves nothing,
+/// because the package installs it.
 fn may_hold_config(folder: &Path) -> bool {
+    let is_config = |path: PathBuf| {
+        path.extension().is_some_and(|end| end == "json") && path != Path::new(Service::Monitor.config())
+    };
     match std::fs::read_dir(folder) {
-        Ok(entries) => {
-            entries.flatten().any(|entry| entry.path().extension().is_some_and(|end| end == "json"))
-        }
+        Ok(entries) => entries.flatten().any(|entry| is_config(entry.path())),
         Err(error) => error.kind() == ErrorKind::PermissionDenied,
     }
 }
