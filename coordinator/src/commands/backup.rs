@@ -134,7 +134,7 @@ impl BackupJob {
         stored.map_err(unwritable)?;
 
         // If the archive went to standard output, the summary goes to standard error.
-        let show = if matches!(target, Target::StandardOutput(_)) { print::say } else { print::out };
+        let show = if matches!(target, Target::StandardOutput(_)) { print::say_verbatim } else { print::verbatim };
         Ok(self.announce(&received, out, show).await)
     }
 
@@ -164,7 +164,7 @@ impl BackupJob {
         let part = folder.create_part().map_err(unusable)?;
         let received = self.download(&client, part.as_file(), part.path()).await?;
         let stored = folder.store(part, &received.manifest).map_err(unusable)?;
-        let code = self.announce(&received, &stored, print::out).await;
+        let code = self.announce(&received, &stored, print::verbatim).await;
         if received.manifest.partial.is_some() {
             return Ok(code);
         }
