@@ -134,7 +134,8 @@ impl BackupJob {
         stored.map_err(unwritable)?;
 
         // If the archive went to standard output, the summary goes to standard error.
-        let show = if matches!(target, Target::StandardOutput(_)) { print::say_verbatim } else { print::verbatim };
+        let show =
+            if matches!(target, Target::StandardOutput(_)) { print::say_verbatim } else { print::verbatim };
         Ok(self.announce(&received, out, show).await)
     }
 

@@ -233,8 +233,15 @@ impl StatusCommand {
             return self.watch(client).await;
         }
 
-        let (nodes, routes) = ask_all_nodes(&client).await;
-        let absence = absence_of(&nodes);
+        let absence = no_cluster::after_grace();
+        let (nodes, routes) = if absence.is_some() {
+            // The default address has just refused every connection, so asking it again would only take time.
+            let address = no_cluster::DEFAULT_NODE.to_owned();
+            let error = Some(format!("{address}: Connection refused"));
+            (vec![NodeAnswer { address, error, ..NodeAnswer::default() }], Routes::default())
+        } else {
+            ask_all_nodes(&client).await
+        };
         let sourced = self.judge(&nodes, &routes, absence.as_ref()).await?;
         match &absence {
             _ if self.cluster.json => print::json(&json!({ "nodes": nodes, "verdict": sourced })),

@@ -78,16 +78,21 @@ enum Sign {
     Nothing,
 }
 
-/// Says why there is no cluster at this moment. This is for commands that report the present state, and wait for nothing.
+/// Says why there is no cluster at this moment, without waiting for one.
 pub fn now() -> Option<Absence> {
     (!is_configured() && look() == Sign::Nothing).then(absence)
 }
 
-/// Fails if there is no cluster, and none appears within [`GRACE`]. Only the first call waits.
-pub fn require_cluster() -> Result<(), CliError> {
+/// Says why there is no cluster, unless one appears within [`GRACE`]. Only the first call waits.
+pub fn after_grace() -> Option<Absence> {
     static IS_ABSENT: LazyLock<bool> = LazyLock::new(|| !is_configured() && stays_absent(look, GRACE));
 
-    if *IS_ABSENT { Err(absence().into()) } else { Ok(()) }
+    IS_ABSENT.then(absence)
+}
+
+/// Fails if there is no cluster, and none appears within [`GRACE`].
+pub fn require_cluster() -> Result<(), CliError> {
+    after_grace().map_or(Ok(()), |absence| Err(absence.into()))
 }
 
 /// Replaces the error of a request that got no answer, if the reason is that there is no cluster.

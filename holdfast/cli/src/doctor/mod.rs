@@ -99,7 +99,7 @@ enum ProtectionDetail {
 
 impl DoctorCommand {
     pub async fn run(self) -> Result<u8, CliError> {
-        if let Some(absence) = no_cluster::now() {
+        if let Some(absence) = no_cluster::after_grace() {
             return self.report_absence(absence).await;
         }
         let examination = self.examine().await?;
