@@ -156,7 +156,7 @@ fn a_resume_after_the_own_pause_has_expired_spares_the_colleagues_once() {
     let_time_pass(&mut daemon, 10);
 
     give(&mut daemon, &resume(None, "bob"), 11);
-    assert_eq!(daemon.history.brake.as_deref(), Some("a new disk"));
+    assert_eq!(daemon.history.brake.as_deref(), Some("ordered by ann: a new disk"));
 
     give(&mut daemon, &resume(None, "bob"), 12);
     assert_eq!(daemon.history.brake, None);
@@ -243,6 +243,42 @@ fn a_copy_from_released_nodes_gives_way_to_its_original() {
 
     assert_eq!(Vec::from_iter(operators(&first)), ["ann"]);
     assert_eq!(Vec::from_iter(operators(&second)), ["ann"]);
+}
+
+#[test]
+fn a_pause_survives_the_nodes_upgrade_after_a_colleague_with_the_same_reason_has_resumed() {
+    for (resuming, remaining) in [("ann", "bob"), ("bob", "ann")] {
+        let mut first = Daemon::repairing();
+        let mut second = Daemon::repairing();
+        let orders = [
+            pause(None, "ann", "upgrade", None),
+            pause(None, "bob", "upgrade", None),
+            resume(None, resuming),
+        ];
+        for (order, time) in orders.iter().zip(1..) {
+            give(&mut first, order, time);
+            meet_through_released_nodes(&mut first, &mut second);
+        }
+
+        meet(&mut first, &mut second);
+
+        assert_eq!(Vec::from_iter(operators(&first)), [remaining]);
+        assert_eq!(Vec::from_iter(operators(&second)), [remaining]);
+    }
+}
+
+/// A released daemon takes a share without a name for that of the operator who paused first.
+#[test]
+fn the_text_still_names_the_remaining_operator_after_the_first_has_resumed() {
+    let mut daemon = Daemon::repairing();
+    give(&mut daemon, &pause(None, "ann", "new disk", None), 1);
+    give(&mut daemon, &pause(None, "bob", "upgrade", None), 2);
+
+    give(&mut daemon, &resume(None, "ann"), 3);
+    assert_eq!(text_of(&daemon, None).as_deref(), Some("ordered by bob: upgrade"));
+
+    give(&mut daemon, &pause(None, "bob", "a longer upgrade", None), 4);
+    assert_eq!(text_of(&daemon, None).as_deref(), Some("ordered by bob: a longer upgrade"));
 }
 
 #[test]

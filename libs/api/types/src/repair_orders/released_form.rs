@@ -319,8 +319,11 @@ impl Translation {
         let scope = text.scope();
         let mut shares = shares_of(pauses);
         if let ([only], Scope::All) = (&mut shares[..], scope) {
-            // The API returns the text as the reason, so one operator's must be as that operator gave it.
-            only.by.take_if(|_| !has_foreign_summary(pauses));
+            // The API returns the text as the reason, so one operator's must be as that operator gave it. But once the
+            // text has names, the last one stays. Without it, a daemon could take the share for that of an operator who
+            // has resumed, and end the wrong pause.
+            let had_names = self.current.shares().iter().any(|share| share.by.is_some());
+            only.by.take_if(|_| !had_names && !has_foreign_summary(pauses));
         } else if !has_foreign_summary(pauses) && !scope.fits(&shares, scope.spare_chars()) {
             let name = text
                 .summary_name
