@@ -193,6 +193,18 @@ fn a_released_daemon_adds_and_ends_its_own_pause_without_harm_to_those_it_cannot
 }
 
 #[test]
+fn the_text_of_a_much_paused_node_keeps_room_for_an_operator_at_a_released_daemon() {
+    let mut daemon = Daemon::repairing();
+    for number in 0..5 {
+        give(&mut daemon, &pause(Some("n2"), &name(number), "a long piece of work", None), 1);
+    }
+
+    let text = text_of(&daemon, Some("n2")).unwrap();
+    let shared = format!("{text}; and by carl@desk (not logged in): a broken fan");
+    assert!(shared.chars().count() <= 128, "{shared}");
+}
+
+#[test]
 fn a_released_audit_log_becomes_typed_records() {
     let entry = |kind: &str, state: &str, by: &str| json!({"version": 7, "state": state, "kind": kind, "nodes": ["n2"], "by": by});
     let lines = [

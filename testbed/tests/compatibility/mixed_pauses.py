@@ -1,6 +1,7 @@
 """The daemons of this version and of the previous release obey each other's pauses, through the nodes of either."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -36,8 +37,11 @@ def start_daemon(cluster: Cluster, name: str, programs: Path) -> None:
 
 
 def exchange_orders(cluster: Cluster, *scope: str) -> None:
-    for operator in OPERATORS:
+    def pause(operator: str) -> None:
         repair(cluster, CURRENT, operator, "pause", *scope, f"{operator}'s disk; and by bob: {'x' * 400}")
+
+    with ThreadPoolExecutor(5) as pool:
+        list(pool.map(pause, OPERATORS))
     assert is_paused(cluster, RELEASED)
 
     repair(cluster, RELEASED, "carl", "pause", *scope, "a fan")

@@ -339,8 +339,12 @@ impl Translation {
     fn summarize(&self, pauses: &[Pause], summary_name: &str, version: u64) -> Vec<Share> {
         let scope = self.current.scope();
         let now = self.pair(&self.current, pauses);
-        let may_be_named =
-            |pause: &Pause| now.summary.is_none() || pause.version == version || now.named.contains(pause);
+        let may_be_named = |pause: &Pause| {
+            let is_hidden = now.summary.is_some() && pause.version != version && !now.named.contains(pause);
+            // A node's text has room for only one share beside the summary. Keep it for an operator at a released daemon.
+            let may_take_room = scope == Scope::All || pause.source == PauseSource::Translated;
+            !is_hidden && may_take_room
+        };
 
         // Operators at released daemons come first, because they can resume a pause there only if the text names it.
         let mut ranked = pauses.to_vec();
