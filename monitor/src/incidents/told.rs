@@ -17,6 +17,15 @@ const ALERT_DELAY: SignedDuration = SignedDuration::from_secs(10);
 /// Like messages that several daemons send within this time share a line.
 const SAME_MESSAGE_WINDOW: SignedDuration = SignedDuration::from_secs(60);
 
+/// How long the routes in `alerts/alertmanager.yml` make an alert about an incident wait before anybody is notified.
+fn shipped_group_wait(routing: &Routing) -> SignedDuration {
+    SignedDuration::from_secs(match (routing.alert.as_str(), routing.severity.as_str()) {
+        ("HoldfastNeedsOperator", _) => 75,
+        (_, "critical") => 10,
+        _ => 30,
+    })
+}
+
 /// How far the news of an incident has got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -58,12 +67,15 @@ pub fn answer(record: &IncidentRecord) -> Answer {
         return Answer { reach: Reach::Unknown, text, caveats: Vec::new() };
     };
 
-    let (reach, text) = who_was_told(alerts).unwrap_or_else(|| why_nobody_was_told(record, alerts));
+    let (reach, text) = who_was_told(record, alerts)
+        .map(|text| (Reach::Told, text))
+        .or_else(|| doubt(record, alerts).map(|text| (Reach::Unknown, text)))
+        .unwrap_or_else(|| why_nobody_was_told(record, alerts));
     Answer { reach, text, caveats: caveats(alerts, reach) }
 }
 
-/// The answer if an alert got through, or may have.
-fn who_was_told(alerts: &IncidentAlerts) -> Option<(Reach, String)> {
+/// The answer if an alert got through.
+fn who_was_told(record: &IncidentRecord, alerts: &IncidentAlerts) -> Option<String> {
     let mut accepted = Vec::from_iter(alerts.deliveries.iter().filter(|it| it.is_accepted() && is_alert(it)));
     accepted.sort_by_key(|delivery| (delivery.message != MessageKind::Page, delivery.at));
 
@@ -78,25 +90,56 @@ fn who_was_told(alerts: &IncidentAlerts) -> Option<(Reach, String)> {
             ));
         }
     }
-    let routed = BTreeSet::from_iter(alerts.routings.iter().flat_map(Routing::notified).map(String::as_str));
+    let lasting = alerts.routings.iter().filter(|routing| cut_short(routing, record, alerts).is_none());
+    let routed = BTreeSet::from_iter(lasting.flat_map(Routing::notified).map(String::as_str));
     if !routed.is_empty() {
         let noun = if routed.len() == 1 { "receiver" } else { "receivers" };
         let names = Vec::from_iter(routed).join("” and “");
         sentences.push(format!("Alertmanager routed an alert to its {noun} “{names}”."));
     }
-    if !sentences.is_empty() {
-        return Some((Reach::Told, sentences.join(" ")));
+    (!sentences.is_empty()).then(|| sentences.join(" "))
+}
+
+/// What ended a routing to people before the shipped `group_wait` was over, if anything did.
+fn cut_short(routing: &Routing, record: &IncidentRecord, alerts: &IncidentAlerts) -> Option<&'static str> {
+    routing.notified().next()?;
+    let is_early = |at: Timestamp| at.duration_since(routing.at) < shipped_group_wait(routing);
+
+    let mut changes =
+        alerts.routings.iter().filter(|it| is_same_alert(it, routing) && it.at >= routing.at && is_early(it.at));
+    let held_back = changes.find_map(|change| match change.state {
+        RoutingState::Silenced => Some("it was silenced"),
+        RoutingState::Inhibited => Some("it was held back in favour of another alert"),
+        RoutingState::Active | RoutingState::Unknown => None,
+    });
+    held_back.or(record.ended_at.is_some_and(is_early).then_some("the incident ended"))
+}
+
+fn is_same_alert(one: &Routing, other: &Routing) -> bool {
+    one.alertmanager == other.alertmanager && one.alert == other.alert && one.severity == other.severity
+}
+
+/// The answer if no alert is known to have got through, but one may have.
+fn doubt(record: &IncidentRecord, alerts: &IncidentAlerts) -> Option<String> {
+    let brief = alerts.routings.iter().find_map(|it| Some((it, cut_short(it, record, alerts)?)));
+    if let Some((routing, why)) = brief {
+        return Some(format!(
+            "Not known: Alertmanager routed an alert, but may have notified nobody, because {why} within the \
+             {} seconds that the shipped routes wait (`group_wait`).",
+            shipped_group_wait(routing).as_secs()
+        ));
     }
 
     // Alertmanager may have notified people of an alert that is not in the record.
     let is_inhibited = |routing: &Routing| routing.state == RoutingState::Inhibited;
     let unsure = if alerts.routings.is_empty() {
-        accepted.first().map(|_| "Alertmanager accepted an alert, but has not said where it routed it.")
+        let is_accepted = alerts.deliveries.iter().any(|it| it.is_accepted() && is_alert(it));
+        is_accepted.then_some("Alertmanager accepted an alert, but has not said where it routed it.")
     } else {
         let is_only_inhibited = alerts.routings.iter().all(is_inhibited);
         is_only_inhibited.then_some("Alertmanager held the alert back in favour of one about something else.")
     };
-    unsure.map(|text| (Reach::Unknown, text.to_owned()))
+    unsure.map(str::to_owned)
 }
 
 /// Whether the message tells of the incident, and does not merely end an alert.
@@ -215,7 +258,7 @@ pub fn lines(record: &IncidentRecord) -> Vec<Line> {
     }
 
     let mut lines = Vec::from_iter(groups.iter().filter_map(|group| delivery_line(group)));
-    lines.extend(alerts.routings.iter().map(routing_line));
+    lines.extend(alerts.routings.iter().map(|routing| routing_line(routing, record, alerts)));
     lines.sort_by_key(|line| line.at);
     lines
 }
@@ -240,8 +283,9 @@ fn delivery_line(copies: &[&Delivery]) -> Option<Line> {
     })
 }
 
-fn routing_line(routing: &Routing) -> Line {
+fn routing_line(routing: &Routing, record: &IncidentRecord, alerts: &IncidentAlerts) -> Line {
     let reach = match routing.state {
+        RoutingState::Active if cut_short(routing, record, alerts).is_some() => Reach::Unknown,
         RoutingState::Active if routing.notified().next().is_some() => Reach::Told,
         RoutingState::Active | RoutingState::Silenced => Reach::Nobody,
         RoutingState::Inhibited | RoutingState::Unknown => Reach::Unknown,

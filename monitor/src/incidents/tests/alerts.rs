@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::incidents::told::{self, Reach};
-use triage::evidence::alerting::{AlertReceiver, Trigger};
+use triage::evidence::alerting::{AlertReceiver, Routing, RoutingState, Trigger};
 
 /// A monitor whose daemons have one receiver, with an open incident that has needed a person for 20 seconds.
 async fn needing_a_person() -> Watch {
@@ -85,6 +85,37 @@ async fn alertmanager_has_told_somebody_only_if_it_routes_the_alert_to_a_receive
 
         assert_eq!(told::answer(&watch.record()).reach, reach, "{state}");
         assert_eq!(watch.told().len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn an_alert_that_is_gone_within_its_group_wait_may_have_told_nobody() {
+    let mut watch = needing_a_person().await;
+    watch.routing("active", &[]);
+
+    for (alert, severity, wait_s) in
+        [("Full", "critical", 10), ("Full", "warning", 30), ("HoldfastNeedsOperator", "critical", 75)]
+    {
+        for (lasted_s, reach) in [(wait_s - 1, Reach::Unknown), (wait_s, Reach::Told)] {
+            // Without a later state, it is the incident that ends.
+            for later_state in [None, Some(RoutingState::Silenced), Some(RoutingState::Inhibited)] {
+                let mut record = watch.record();
+                let routings = &mut record.alerts.as_mut().unwrap().routings;
+                routings[0].alert = alert.into();
+                routings[0].severity = severity.into();
+                let active = routings[0].clone();
+                let at = active.at + jiff::SignedDuration::from_secs(lasted_s);
+                match later_state {
+                    Some(state) => routings.push(Routing { at, state, ..active }),
+                    None => record.ended_at = Some(at),
+                }
+
+                let answer = told::answer(&record);
+                assert_eq!(answer.reach, reach, "{alert}, {lasted_s} s, {later_state:?}");
+                assert_eq!(answer.text.contains("group_wait"), reach == Reach::Unknown);
+                assert_eq!(told::lines(&record)[0].reach, reach);
+            }
+        }
     }
 }
 
