@@ -130,6 +130,15 @@ fn doubt(record: &IncidentRecord, alerts: &IncidentAlerts) -> Option<String> {
         ));
     }
 
+    // A daemon that could not read Alertmanager's config records no state. Another record may have settled it.
+    let is_settled = |routing: &Routing| {
+        let mut active = alerts.routings.iter().filter(|it| it.state == RoutingState::Active);
+        active.any(|it| is_same_alert(it, routing) && it.receivers == routing.receivers)
+    };
+    if alerts.routings.iter().any(|it| it.state == RoutingState::Unknown && !is_settled(it)) {
+        return Some("Not known: Alertmanager had an alert, but has not said whether its receivers notify anybody.".into());
+    }
+
     // Alertmanager may have notified people of an alert that is not in the record.
     let is_inhibited = |routing: &Routing| routing.state == RoutingState::Inhibited;
     let unsure = if alerts.routings.is_empty() {

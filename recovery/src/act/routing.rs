@@ -100,6 +100,9 @@ struct Recorded {
     changes: u8,
 }
 
+/// The alerts that are yet to be recorded, each with its routing and the record that is to hold it.
+type Changes = BTreeMap<AlertKey, (Routing, AlertRecord)>;
+
 /// Follows the alerts in one Alertmanager.
 #[derive(Debug)]
 pub(super) struct RoutingWatch {
@@ -126,24 +129,18 @@ impl RoutingWatch {
 
             asked_at = Instant::now();
             let answer = endpoint.get(QUERY).await.unwrap_or_default();
-            let mut news = self.news(&answer, &open, clock.now());
-            if news.is_empty() {
+            let changes = self.changes(&answer, &open, clock.now());
+            if changes.is_empty() {
                 continue;
             }
 
-            let empty = endpoint.empty_receivers().await.unwrap_or_default();
-            for record in &mut news {
-                if let AlertEvent::Routing(routing) = &mut record.event {
-                    routing.empty_receivers.clone_from(&routing.receivers);
-                    routing.empty_receivers.retain(|name| empty.contains(name));
-                }
-            }
-            shared.alert_records.extend(news);
+            let empty = endpoint.empty_receivers().await;
+            shared.alert_records.extend(self.record(changes, empty.as_deref()));
         }
     }
 
-    /// The records for what has changed since the last answer.
-    fn news(&mut self, answer: &str, open: &[Alert], at: Timestamp) -> Vec<AlertRecord> {
+    /// The alerts in the answer that differ from what was last recorded about them.
+    fn changes(&mut self, answer: &str, open: &[Alert], at: Timestamp) -> Changes {
         let mut listed: Vec<ListedAlert> = serde_json::from_str(answer).unwrap_or_default();
         listed.retain(|alert| self.is_of_this_cluster(alert));
         // An alert fires once for each node. If one of those gets through, people hear of the incident, so it counts.
@@ -166,14 +163,33 @@ impl RoutingWatch {
             self.recorded.retain(|key, _| firing.contains_key(key));
         }
 
+        firing.retain(|key, (routing, _)| self.is_news(key, routing));
+        firing
+    }
+
+    fn is_news(&self, key: &AlertKey, routing: &Routing) -> bool {
+        self.recorded.get(key).is_none_or(|last| {
+            last.changes < MAX_CHANGES && (last.state != routing.state || last.receivers != routing.receivers)
+        })
+    }
+
+    /// The records for the changes. `empty` names the receivers that notify nobody, if Alertmanager has told them.
+    fn record(&mut self, changes: Changes, empty: Option<&[String]>) -> Vec<AlertRecord> {
         let mut news = Vec::new();
-        for (key, (Routing { state, receivers, .. }, record)) in firing {
-            let last = self.recorded.get(&key);
-            let changes = last.map_or(0, |last| last.changes);
-            let is_known = last.is_some_and(|last| last.state == state && last.receivers == receivers);
-            if !is_known && changes < MAX_CHANGES {
-                self.recorded.insert(key, Recorded { state, receivers, changes: changes + 1 });
-                news.push(record);
+        for (key, (mut routing, record)) in changes {
+            if let Some(empty) = empty {
+                routing.empty_receivers.clone_from(&routing.receivers);
+                routing.empty_receivers.retain(|name| empty.contains(name));
+            } else if routing.notified().next().is_some() {
+                // The listed state then differs from the recorded one, so the next round asks again.
+                routing.state = RoutingState::Unknown;
+            }
+
+            if self.is_news(&key, &routing) {
+                let changes = self.recorded.get(&key).map_or(0, |last| last.changes) + 1;
+                let receivers = routing.receivers.clone();
+                self.recorded.insert(key, Recorded { state: routing.state, receivers, changes });
+                news.push(AlertRecord { event: AlertEvent::Routing(routing), ..record });
             }
         }
         news
@@ -224,7 +240,12 @@ mod tests {
     }
 
     fn news(watch: &mut RoutingWatch, answer: &[Value]) -> Vec<String> {
-        let news = watch.news(&json!(answer).to_string(), &[alert("a", Some(0))], Timestamp::UNIX_EPOCH);
+        news_with(watch, answer, Some(&[]))
+    }
+
+    fn news_with(watch: &mut RoutingWatch, answer: &[Value], empty: Option<&[String]>) -> Vec<String> {
+        let changes = watch.changes(&json!(answer).to_string(), &[alert("a", Some(0))], Timestamp::UNIX_EPOCH);
+        let news = watch.record(changes, empty);
         assert!(news.iter().all(|record| record.incident.as_deref() == Some("a")));
         news.iter().map(AlertRecord::to_string).collect()
     }
@@ -248,6 +269,19 @@ mod tests {
 
         let flapping = (0..100).map(|turn| news(&mut watch, &all[turn % 2..=turn % 2]).len());
         assert_eq!(flapping.sum::<usize>() + 2, usize::from(MAX_CHANGES));
+    }
+
+    #[test]
+    fn a_routing_is_not_known_until_alertmanager_tells_its_empty_receivers() {
+        let active = [listed("Hung", "n-a", json!({}))];
+        let mut watch = watch();
+
+        assert_eq!(news_with(&mut watch, &active, None), ["Hung in AM: not known"]);
+        assert!(news_with(&mut watch, &active, None).is_empty());
+
+        let answered = news_with(&mut watch, &active, Some(&["people".to_owned()]));
+        assert_eq!(answered, ["Hung in AM: routed to people (which notifies nobody)"]);
+        assert!(news_with(&mut watch, &active, None).is_empty());
     }
 
     #[test]

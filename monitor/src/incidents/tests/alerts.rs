@@ -77,6 +77,7 @@ async fn alertmanager_has_told_somebody_only_if_it_routes_the_alert_to_a_receive
         ("active", &["people"][..], Reach::Nobody),
         ("silenced", &[][..], Reach::Nobody),
         ("inhibited", &[][..], Reach::Unknown),
+        ("unknown", &[][..], Reach::Unknown),
     ] {
         let mut watch = needing_a_person().await;
         // Two daemons report it.
@@ -117,6 +118,15 @@ async fn an_alert_that_is_gone_within_its_group_wait_may_have_told_nobody() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn a_later_record_settles_a_routing_that_was_not_known() {
+    let mut watch = needing_a_person().await;
+    watch.routing("unknown", &[]);
+    watch.routing("active", &["people"]);
+
+    assert_eq!(told::answer(&watch.record()).reach, Reach::Nobody);
 }
 
 #[tokio::test]
