@@ -10,7 +10,7 @@ use program::capital;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use triage::Cause;
-use triage::evidence::alerting::{Delivery, MessageKind, Routing, RoutingState};
+use triage::evidence::alerting::{Delivery, DeliveryOutcome, MessageKind, Routing, RoutingState};
 
 /// A daemon sends an alert only once its incident has needed a person for this long.
 const ALERT_DELAY: SignedDuration = SignedDuration::from_secs(10);
@@ -105,8 +105,10 @@ fn cut_short(routing: &Routing, record: &IncidentRecord, alerts: &IncidentAlerts
     routing.notified().next()?;
     let is_early = |at: Timestamp| at.duration_since(routing.at) < shipped_group_wait(routing);
 
-    let mut changes =
-        alerts.routings.iter().filter(|it| is_same_alert(it, routing) && it.at >= routing.at && is_early(it.at));
+    let mut changes = alerts
+        .routings
+        .iter()
+        .filter(|it| is_same_alert(it, routing) && it.at >= routing.at && is_early(it.at));
     let held_back = changes.find_map(|change| match change.state {
         RoutingState::Silenced => Some("it was silenced"),
         RoutingState::Inhibited => Some("it was held back in favour of another alert"),
@@ -121,6 +123,14 @@ fn is_same_alert(one: &Routing, other: &Routing) -> bool {
 
 /// The answer if no alert is known to have got through, but one may have.
 fn doubt(record: &IncidentRecord, alerts: &IncidentAlerts) -> Option<String> {
+    // What became of a message to Alertmanager shows in the routings, if there are any.
+    let mut unconfirmed = alerts.deliveries.iter().filter(|it| is_alert(it) && is_unconfirmed(it));
+    if let Some(delivery) = unconfirmed.find(|it| !it.receiver.is_alertmanager || alerts.routings.is_empty())
+    {
+        let name = &delivery.receiver.name;
+        return Some(format!("Not known: {name} did not confirm the alert, but may have got it."));
+    }
+
     let brief = alerts.routings.iter().find_map(|it| Some((it, cut_short(it, record, alerts)?)));
     if let Some((routing, why)) = brief {
         return Some(format!(
@@ -136,7 +146,10 @@ fn doubt(record: &IncidentRecord, alerts: &IncidentAlerts) -> Option<String> {
         active.any(|it| is_same_alert(it, routing) && it.receivers == routing.receivers)
     };
     if alerts.routings.iter().any(|it| it.state == RoutingState::Unknown && !is_settled(it)) {
-        return Some("Not known: Alertmanager had an alert, but has not said whether its receivers notify anybody.".into());
+        return Some(
+            "Not known: Alertmanager had an alert, but has not said whether its receivers notify anybody."
+                .into(),
+        );
     }
 
     // Alertmanager may have notified people of an alert that is not in the record.
@@ -154,6 +167,11 @@ fn doubt(record: &IncidentRecord, alerts: &IncidentAlerts) -> Option<String> {
 /// Whether the message tells of the incident, and does not merely end an alert.
 fn is_alert(delivery: &Delivery) -> bool {
     !matches!(delivery.message, MessageKind::AllClear | MessageKind::TakenOver)
+}
+
+/// Whether the message may have arrived, although the receiver has not accepted it.
+fn is_unconfirmed(delivery: &Delivery) -> bool {
+    matches!(delivery.outcome, DeliveryOutcome::TimedOut | DeliveryOutcome::Unknown)
 }
 
 /// The answer if no alert is known to have got through.
@@ -278,6 +296,7 @@ fn delivery_line(copies: &[&Delivery]) -> Option<Line> {
     let shown = first_accepted.or_else(|| copies.iter().max_by_key(|copy| copy.tries))?;
 
     let reach = match (shown.is_accepted(), shown.receiver.is_alertmanager) {
+        (false, _) if is_unconfirmed(shown) => Reach::Unknown,
         (false, _) => Reach::Nobody,
         (true, true) => Reach::Unknown,
         (true, false) => Reach::Told,

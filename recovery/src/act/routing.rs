@@ -244,7 +244,8 @@ mod tests {
     }
 
     fn news_with(watch: &mut RoutingWatch, answer: &[Value], empty: Option<&[String]>) -> Vec<String> {
-        let changes = watch.changes(&json!(answer).to_string(), &[alert("a", Some(0))], Timestamp::UNIX_EPOCH);
+        let changes =
+            watch.changes(&json!(answer).to_string(), &[alert("a", Some(0))], Timestamp::UNIX_EPOCH);
         let news = watch.record(changes, empty);
         assert!(news.iter().all(|record| record.incident.as_deref() == Some("a")));
         news.iter().map(AlertRecord::to_string).collect()

@@ -130,6 +130,17 @@ async fn a_later_record_settles_a_routing_that_was_not_known() {
 }
 
 #[tokio::test]
+async fn a_page_that_timed_out_may_have_told_somebody() {
+    let mut watch = needing_a_person().await;
+    watch.page("host-1", "timed_out", 1);
+
+    let answer = told::answer(&watch.record());
+    assert_eq!(answer.reach, Reach::Unknown);
+    assert_eq!(answer.text, "Not known: chat did not confirm the alert, but may have got it.");
+    assert_eq!(told::lines(&watch.record())[0].reach, Reach::Unknown);
+}
+
+#[tokio::test]
 async fn a_full_record_still_takes_the_page_that_got_through() {
     let mut watch = needing_a_person().await;
     for daemon in 0..40 {
