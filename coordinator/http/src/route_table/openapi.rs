@@ -97,6 +97,7 @@ fn describe_tag(tag: &str) -> Option<&'static str> {
         "backup" => "A consistent archive of the serving cluster.",
         "config" => "A node's own config.",
         "settings" => "Replicated settings, the same on all nodes.",
+        "pools" => "The use of the workers' slots, and the tasks that wait for them.",
         "auth" => "Tokens.",
         "openapi" => "This description.",
         "peers" => "Requests between nodes.",
