@@ -74,7 +74,7 @@ SCENES = [
         after=wait_for_the_drills_record,
         pictures={"incident": "/incidents/{drill_incident}"},
     ),
-    Scene("green-run", commands={"holdfast test pytest tests/test_cart.py": 0}),
+    Scene("green-run", commands={"holdfast test pytest tests/test_cart.py": 0}, pictures={"run-time": "/runs/1"}),
     Scene(
         "red-run",
         commands={"holdfast test pytest": 1},

@@ -12,6 +12,8 @@ use web::timeline::Tick;
 
 /// The most incidents that are marked.
 pub const MAX_INCIDENTS: usize = 10;
+/// A shorter part is not listed, in percent of the run.
+const MIN_LISTED_PERCENT: f64 = 0.5;
 /// A narrower block of a bar is not drawn, in percent of the run.
 const MIN_BLOCK_PERCENT: f64 = 0.05;
 /// The narrowest band of an incident.
@@ -52,11 +54,12 @@ pub fn section(
         took: Span(*seconds).to_string(),
         share: format!("{:.0} %", scale.percent(*seconds)),
     };
+    let is_listed = |(_, seconds): &(&Part, &f64)| scale.percent(**seconds) >= MIN_LISTED_PERCENT;
     let has_hidden_slots = timeline.slots as usize > timeline.lanes.len();
 
     RunTime {
         summary: shorten(&timeline.summary, 400),
-        parts: timeline.parts.iter().map(part_row).collect(),
+        parts: timeline.parts.iter().filter(is_listed).map(part_row).collect(),
         ticks: scale.ticks(),
         path: timeline.path.iter().map(|stretch| scale.path_block(stretch)).collect(),
         incidents: incidents.iter().rev().map(|record| band(model, record, timeline, scale)).collect(),

@@ -9,8 +9,8 @@ use api::timeline::{FIXTURE_PREFIX, Part, Speedup};
 use program::units::Span;
 use std::collections::BTreeMap;
 
-/// A part that a run could do without is named instead of its tests if it took this share of their time. A rerun that
-/// doubles a run is as long as the tests, and must not lose to them by a few milliseconds.
+/// Reruns are named instead of the tests if they took this share of their time. A rerun that doubles a run is as long as
+/// the tests, and must not lose to them by chance.
 const NEARLY_AS_LONG: f64 = 0.75;
 /// More workers help only if those that took part were busy for this share of the time.
 const WELL_USED: f64 = 0.6;
@@ -71,7 +71,7 @@ pub(super) fn advise(run: &RunRecord, works: &[Work], path: &CriticalPath, slots
         Part::Outages => evidence.say(
             "Outages of the cluster or of a worker",
             evidence.millis(Part::Outages),
-            Some((Speedup::FixOutage, "neither the tests nor the number of workers caused that")),
+            Some((Speedup::FixOutage, "fixing their cause would help, and more workers would not")),
         ),
         _ => evidence.say("Submitting tasks and reporting results", evidence.millis(Part::Other), None),
     }
@@ -86,11 +86,14 @@ impl Evidence<'_> {
     fn costliest(&self) -> Part {
         let weight = |part: &Part| match part {
             Part::Sending => self.millis(Part::Sending) + self.millis(Part::Preparing),
-            Part::Tests => (self.millis(Part::Tests) as f64 * NEARLY_AS_LONG) as i64,
             _ => self.millis(*part),
         };
         let as_one = |part: &Part| if *part == Part::Preparing { Part::Sending } else { *part };
-        self.parts.keys().map(as_one).max_by_key(weight).unwrap_or(Part::Other)
+        let longest = self.parts.keys().map(as_one).max_by_key(weight).unwrap_or(Part::Other);
+
+        let has_long_reruns =
+            self.millis(Part::Reruns) as f64 >= NEARLY_AS_LONG * self.millis(Part::Tests) as f64;
+        if longest == Part::Tests && has_long_reruns { Part::Reruns } else { longest }
     }
 
     /// Builds the sentence from what took `millis`, and from the remedy with the words for it.

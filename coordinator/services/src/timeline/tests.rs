@@ -69,6 +69,13 @@ fn a_wait_behind_the_runs_own_batches_is_the_time_of_their_tests() {
 }
 
 #[test]
+fn a_wait_that_is_shorter_than_the_tests_is_not_the_reason() {
+    let found = of(9_000, vec![batch(1, "a", 4_000..9_000)]);
+
+    assert_eq!(found.remedy, None, "{}", found.summary);
+}
+
+#[test]
 fn idle_slots_are_no_reason_for_more_workers() {
     let attempts = vec![batch(1, "a", 0..20_000), batch(2, "b", 0..1_000), batch(3, "c", 0..1_000)];
 
