@@ -13,6 +13,8 @@ use askama::Template;
 #[template(path = "workers_page.html")]
 pub struct WorkersPage {
     pub frame: Frame,
+    /// Set if there are workers, but none is in service.
+    pub warning: Option<Mark>,
     /// Empty if there are no workers.
     pub totals: Vec<KeyFigure>,
     pub need: NeedSection,

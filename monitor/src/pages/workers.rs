@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use triage::evidence::report::Span;
 use triage::workers::{ListedWorker, StateFilter, WorkerFilter, WorkerHealth};
 use web::components::KeyFigure;
-use web::fragments::Tone;
+use web::fragments::{Mark, Tone};
 use web::listings::{Choice, Entry};
 use web::pages::NavSection;
 use web::workers::{WorkerPage, Workers, WorkersPage};
@@ -121,6 +121,7 @@ pub fn workers_page(
 
     WorkersPage {
         frame,
+        warning: service_warning(&all),
         totals: if all.is_empty() { Vec::new() } else { totals(wanted, &all, sources.pools.value()) },
         need: need::section(model, wanted, &all, &sources.pools, past),
         charts: need::charts(model, wanted, past),
@@ -154,6 +155,13 @@ fn load_of<'a, 'w: 'a>(workers: impl Iterator<Item = &'a ListedWorker<'w>>) -> P
         load.add_worker(record.state, record.slots, record.running, worker.health == WorkerHealth::Replaced);
     }
     load
+}
+
+/// Warns if there are workers, but none of them takes tasks.
+fn service_warning(all: &[ListedWorker<'_>]) -> Option<Mark> {
+    let text = "No worker is in service, so new tasks will wait. Start one with `holdfast worker`, or bring back one \
+                from the list below.";
+    (!all.is_empty() && load_of(all.iter()).workers == 0).then(|| Mark::new(Tone::Warn, text))
 }
 
 /// The present figures of all workers, whatever the filter.

@@ -48,7 +48,10 @@ pub(super) fn section(
         BTreeSet::from_iter(all.iter().map(|worker| worker.pool.as_str()).chain(uses.keys().copied()));
     for name in names {
         let usage = uses.get(name);
-        let verdict = judge(present.and_then(|pools| pools.pools.get(name)), usage);
+        let mut verdict = judge(present.and_then(|pools| pools.pools.get(name)), usage);
+        if verdict.need == Some(Need::NotSlots) {
+            verdict.sentence = format!("{} {}", verdict.sentence, other_causes(all, name));
+        }
         let load = load_of(all.iter().filter(|worker| worker.pool == name));
         // A pool is also absent if its workers now count under another name, such as `other`.
         let is_present = all.iter().any(|worker| worker.pool == name);
@@ -106,16 +109,13 @@ pub(super) fn judge(present: Option<&PoolLoad>, usage: Option<&PoolUse>) -> Verd
         }
         if is_notable(for_slot) && recorded_need != Some(Need::More) {
             let sentence =
-                format!("Right now, {} for a slot: more workers would help{first_step}.", waits(for_slot));
+                format!("Right now, {} for a slot: more workers in this pool would help{first_step}.", waits(for_slot));
             return verdict(Need::MoreAtPeaks, sentence);
         }
 
         let has_lacked_slots = matches!(recorded_need, Some(Need::More | Need::MoreAtPeaks));
         if is_notable(&load.waiting_otherwise) && !has_lacked_slots {
-            let sentence = format!(
-                "Although slots are free, {}: look for a resource or a particular worker that is in use.",
-                waits(&load.waiting_otherwise)
-            );
+            let sentence = format!("Although slots are free, {}.", waits(&load.waiting_otherwise));
             return verdict(Need::NotSlots, sentence);
         }
     }
@@ -127,18 +127,31 @@ pub(super) fn judge(present: Option<&PoolLoad>, usage: Option<&PoolUse>) -> Verd
     let for_slot = span(usage.longest_wait_for_slot_ms);
     let sentence = match usage.need() {
         Need::More => format!(
-            "Tasks waited for a slot {full} of the time, for up to {for_slot}: more workers would help{first_step}."
+            "Tasks waited for a slot {full} of the time, for up to {for_slot}: more workers in this pool would help{first_step}."
         ),
         Need::MoreAtPeaks => format!(
-            "Tasks waited up to {for_slot} for a slot, but only {full} of the time: more workers would help only then."
+            "Tasks waited up to {for_slot} for a slot, but only {full} of the time: more workers in this pool would help only then."
         ),
         Need::NotSlots => format!(
-            "Tasks waited up to {} although slots were free, so they did not lack slots.",
+            "Tasks waited up to {} although slots were free.",
             span(usage.longest_other_wait_ms)
         ),
         Need::Enough => enough(usage),
     };
     verdict(usage.need(), sentence)
+}
+
+/// What tasks can wait for while their pool has free slots. The history does not record which it was.
+fn other_causes(all: &[ListedWorker<'_>], pool: &str) -> String {
+    let members = all.iter().filter(|worker| worker.pool == pool);
+    let resources = BTreeSet::from_iter(members.flat_map(|worker| worker.record.resources.keys()));
+    if resources.is_empty() {
+        return "Look for a resource or a particular worker that the tasks need.".to_owned();
+    }
+
+    let names = Vec::from_iter(resources.iter().map(|name| format!("“{name}”"))).join(" or ");
+    let names = shorten(&names, REQUIREMENT_CHARS);
+    format!("The likely cause is too little of the resource {names}, or else a wait for a particular worker.")
 }
 
 fn enough(usage: &PoolUse) -> String {
@@ -180,7 +193,8 @@ fn mark(need: Option<Need>) -> Mark {
     match need {
         Some(Need::More) => Mark::new(Tone::Warn, "Yes"),
         Some(Need::MoreAtPeaks) => Mark::new(Tone::Warn, "At peaks"),
-        Some(Need::NotSlots | Need::Enough) => Mark::new(Tone::Good, "No"),
+        Some(Need::NotSlots) => Mark::new(Tone::Warn, "Not for slots"),
+        Some(Need::Enough) => Mark::new(Tone::Good, "No"),
         None => Mark::new(Tone::Idle, "Unknown"),
     }
 }
@@ -209,8 +223,8 @@ fn warning(lookup: &ClusterLookup<Pools>, present: Option<&Pools>) -> Option<Mar
     let unmet = &present?.unmet;
     (unmet.tasks > 0).then(|| {
         let text = format!(
-            "{} for a requirement that no worker meets. More of the same workers would not help: correct the \
-             requirement, or start a worker that meets it.",
+            "{} for a requirement that no worker meets. No pool below can take such a task, however many \
+             workers it gets: correct the requirement, or start a new kind of worker that meets it.",
             waits(unmet)
         );
         Mark::new(Tone::Warn, text)

@@ -103,13 +103,14 @@ fn limit(worker: &WorkerRecord) -> Option<String> {
 fn last_error(recent: &RecentOutcomes, most_chars: usize) -> Option<String> {
     let error = recent.last_error.as_ref()?;
     let age = Span(recent.last_error_ago_ms? as f64 / 1_000.0);
-    Some(format!("Last error, {age} ago: {}", shorten(error, most_chars)))
+    Some(format!("A task's last error here, {age} ago, was “{}”", shorten(error, most_chars)))
 }
 
 fn last_seen(model: &PageModel, worker: &WorkerRecord) -> String {
     match worker.last_seen_ms {
         _ if model.view.leader.is_none() => "–".into(),
         Some(ms) => format!("{} ago", Span(ms as f64 / 1_000.0)),
+        None if worker.state == WorkerState::Stopped => "when it stopped".into(),
         None => "no data".into(),
     }
 }

@@ -195,3 +195,27 @@ fn both_pages_show_a_workers_outcomes_and_its_last_error_stays_text() {
     }
     assert!(worker_page(&seen(), "another", &sources).is_none());
 }
+
+#[test]
+fn a_wait_beside_free_slots_is_a_warning_that_names_the_pools_resource() {
+    let pools = json!({"pools": {"zone=a": {"slots": 2, "waiting_otherwise": {"tasks": 3, "longest_ms": 52_000}}}});
+    let mut with_database = worker("a", "active", json!({"zone": "a"}));
+    with_database["resources"] = json!({"db": 1});
+
+    let page = page_without_history(&WorkerQuery::default(), &sources(vec![with_database], pools));
+
+    let pool = &page.need.pools[0];
+    assert_eq!(pool.answer, Mark::new(Tone::Warn, "Not for slots"));
+    assert!(pool.sentence.contains("the resource “db”"), "{}", pool.sentence);
+}
+
+#[test]
+fn the_page_warns_if_no_worker_is_in_service() {
+    let warns = |state: &str| {
+        let sources = sources(vec![worker("a", state, json!({}))], json!({}));
+        page_without_history(&WorkerQuery::default(), &sources).warning.is_some()
+    };
+
+    assert!(warns("stopped"));
+    assert!(!warns("active"));
+}
