@@ -134,6 +134,8 @@ pub struct Story {
     pub timeline: Vec<TimelineRow>,
     /// Whether the middle of the timeline or of the log lines is left out.
     pub truncated: bool,
+    /// Whether lines of the timeline are left out, and not only log lines.
+    pub is_timeline_cut: bool,
     /// What the detector saw.
     pub evidence: Vec<String>,
 }

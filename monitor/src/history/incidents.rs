@@ -34,6 +34,9 @@ pub(super) const AGED_BY: [(&str, &str); 4] =
     [("incidents", "ended_ms"), ("timeline", "at_ms"), ("log_lines", "at_ms"), ("service", "to_ms")];
 /// A report keeps this many first lines and this many last lines of its timeline. The same holds for its log.
 const END_LINES: usize = 200;
+/// Gives the lines about repairs, their triggers and operators a limit of their own, so that no other line displaces them.
+const REPAIRS_APART: &str =
+    r#"PARTITION BY regexp_matches(value, ',"kind":"(repair|self_repair|operator)",')"#;
 /// An incident's timeline includes the cluster's events from this long before its start to this long after its end.
 const TIMELINE_MARGIN: SignedDuration = SignedDuration::from_secs(3);
 
@@ -214,7 +217,7 @@ fn report(
         connection,
         &format!(
             "log_lines WHERE at_ms BETWEEN ? AND ? AND NOT starts_with(value, ?) {}",
-            first_and_last_rows_sql()
+            first_and_last_rows_sql("")
         ),
         params![from.as_millisecond(), to.as_millisecond(), super::period::line_prefix_of(DAEMON_LOG)],
     )?;
@@ -224,13 +227,19 @@ fn report(
     // Remove duplicates, which arise because a monitor that restarts reads the nodes' last lines again.
     logs.sort_by_key(|kept: &NodeLine| kept.line.at);
     logs.dedup();
-    Ok(IncidentReport { record, timeline: timeline.entries, logs, truncated })
+    Ok(IncidentReport {
+        record,
+        timeline: timeline.entries,
+        logs,
+        truncated,
+        is_timeline_cut: timeline.is_truncated,
+    })
 }
 
-/// The SQL clauses that keep only the first and the last `END_LINES` rows of a query.
-fn first_and_last_rows_sql() -> String {
+/// The SQL clauses that keep only the first and the last `END_LINES` rows of a query, or of each `partition` of it.
+fn first_and_last_rows_sql(partition: &str) -> String {
     format!(
-        "QUALIFY row_number() OVER (ORDER BY at_ms, rowid) NOT BETWEEN {END_LINES} + 1 AND count(*) OVER () - {END_LINES} ORDER BY at_ms, rowid"
+        "QUALIFY row_number() OVER ({partition} ORDER BY at_ms, rowid) NOT BETWEEN {END_LINES} + 1 AND count(*) OVER ({partition}) - {END_LINES} ORDER BY at_ms, rowid"
     )
 }
 
@@ -253,7 +262,7 @@ pub(super) fn timeline(
     let to = record.ended_at.unwrap_or(now) + TIMELINE_MARGIN;
     let rows = format!(
         "timeline WHERE incident = ? OR (incident IS NULL AND at_ms BETWEEN ? AND ?) {}",
-        first_and_last_rows_sql()
+        first_and_last_rows_sql(REPAIRS_APART)
     );
     let stored = values(connection, &rows, params![record.id, from.as_millisecond(), to.as_millisecond()])?;
     let mut timeline = Vec::from_iter(stored.into_iter().map(upgrade_entry));
@@ -261,7 +270,11 @@ pub(super) fn timeline(
     let kinds =
         ["leader_changed", "leader_lost", "node_down", "node_unknown", "node_returned", "node_restarted"];
     let events = reader::events(connection, from, to, 2 * END_LINES, &kinds)?;
-    let is_truncated = timeline.len() == 2 * END_LINES || events.len() == 2 * END_LINES;
+    let is_apart = |entry: &&TimelineEntry| {
+        matches!(entry.kind, EntryKind::Repair | EntryKind::SelfRepair | EntryKind::Operator)
+    };
+    let apart = timeline.iter().filter(is_apart).count();
+    let is_truncated = [apart, timeline.len() - apart, events.len()].contains(&(2 * END_LINES));
     timeline.extend(events.into_iter().rev().map(entry_of_event));
 
     timeline.extend(crate::incidents::told::timeline_entries(record));

@@ -208,6 +208,7 @@ impl History {
                     timeline: timeline.entries,
                     logs: Vec::new(),
                     truncated: timeline.is_truncated,
+                    is_timeline_cut: timeline.is_truncated,
                 })
             };
             let stories =

@@ -329,4 +329,7 @@ pub struct IncidentReport {
     pub logs: Vec<NodeLine>,
     /// Whether the middle of the timeline or of the log lines is left out.
     pub truncated: bool,
+    /// Whether that applies to the timeline.
+    #[serde(skip)]
+    pub is_timeline_cut: bool,
 }

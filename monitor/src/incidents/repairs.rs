@@ -395,6 +395,7 @@ fn entry_of(event: &AuditRecord) -> Option<TimelineEntry> {
         ("seen", _) => (EntryKind::Detection, format!("The recovery daemon confirmed it{on_nodes}")),
         ("intent", _) => (EntryKind::Repair, format!("Step: {detail}")),
         ("denied" | "needs_person", _) => (EntryKind::Repair, format!("Held back{on_nodes}: {detail}")),
+        ("outcome", "gone") => (EntryKind::Repair, format!("The fault is gone{on_nodes}: {detail}")),
         ("outcome", outcome) => (EntryKind::Repair, format!("{}{on_nodes}: {detail}", capital(outcome))),
         ("brake", _) if event.on == Some(true) => {
             // `detail` has every operator's pause, so it is the fallback for a record that does not tell them apart.

@@ -10,7 +10,7 @@ use program::capital;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use triage::Cause;
-use triage::evidence::alerting::{Delivery, DeliveryOutcome, MessageKind, Routing, RoutingState};
+use triage::evidence::alerting::{Delivery, DeliveryOutcome, MessageKind, Routing, RoutingState, Trigger};
 
 /// A daemon sends an alert only once its incident has needed a person for this long.
 const ALERT_DELAY: SignedDuration = SignedDuration::from_secs(10);
@@ -200,7 +200,7 @@ fn obstacles(alerts: &IncidentAlerts) -> Vec<String> {
         obstacles.push("the alert was silenced in Alertmanager".to_owned());
     }
     if let Some(dead_end) = alerts.routings.iter().find(|routing| routing.state == RoutingState::Active) {
-        obstacles.push(format!("in Alertmanager the alert was {}", dead_end.result()));
+        obstacles.push(format!("in Alertmanager the alert was {}", routing_result(dead_end)));
     }
 
     let has_accepted = |name: &str| {
@@ -324,10 +324,24 @@ fn routing_line(routing: &Routing, record: &IncidentRecord, alerts: &IncidentAle
         at: routing.at,
         message: format!("{}{severity}", routing.alert),
         receiver: routing.alertmanager.clone(),
-        result: routing.result(),
+        result: routing_result(routing),
         senders: Vec::new(),
         reach,
     }
+}
+
+/// What Alertmanager did with an alert. A receiver's name is quoted, because it may be a plain word such as `people`.
+fn routing_result(routing: &Routing) -> String {
+    if routing.state != RoutingState::Active || routing.receivers.is_empty() {
+        return routing.result();
+    }
+
+    let describe = |name: &String| {
+        let remark = if routing.empty_receivers.contains(name) { " (which notifies nobody)" } else { "" };
+        format!("“{name}”{remark}")
+    };
+    let noun = if routing.receivers.len() == 1 { "receiver" } else { "receivers" };
+    format!("routed to the {noun} {}", Vec::from_iter(routing.receivers.iter().map(describe)).join(" and "))
 }
 
 /// The lines that the incident's alerts add to its timeline.
@@ -341,4 +355,19 @@ pub fn timeline_entries(record: &IncidentRecord) -> impl Iterator<Item = Timelin
 /// The sentence that says what set the incident's last repair off.
 pub fn trigger_sentence(record: &IncidentRecord) -> Option<String> {
     record.trigger.as_ref().map(|trigger| format!("The repair was triggered by {trigger}."))
+}
+
+/// If an operator triggered the repair, the sentence that says what that operator did, and when.
+pub fn orders_sentence(record: &IncidentRecord, timeline: &[TimelineEntry]) -> Option<String> {
+    const SHOWN_ORDERS: usize = 3;
+    let Some(Trigger::Operator { by }) = &record.trigger else { return None };
+
+    // A trigger does not say which order it was, so the operator's last few are listed.
+    let is_theirs =
+        |entry: &&TimelineEntry| entry.kind == EntryKind::Operator && entry.by.as_ref() == Some(by);
+    let describe =
+        |entry: &TimelineEntry| format!("“{}” at {} UTC", entry.text, entry.at.strftime("%H:%M:%S"));
+    let mut orders = Vec::from_iter(timeline.iter().rev().filter(is_theirs).take(SHOWN_ORDERS).map(describe));
+    orders.reverse();
+    (!orders.is_empty()).then(|| format!("What this operator did: {}.", orders.join(", then ")))
 }

@@ -263,7 +263,8 @@ fn shared_outage(model: &PageModel, record: &IncidentRecord) -> Option<String> {
 }
 
 /// Who was told about the incident, and what set its repair off.
-pub(super) fn who_was_told(record: &IncidentRecord) -> Told {
+pub(super) fn who_was_told(report: &IncidentReport) -> Told {
+    let record = &report.record;
     let tone = |reach| match reach {
         Reach::Told => Tone::Good,
         Reach::Nobody => Tone::Warn,
@@ -278,12 +279,37 @@ pub(super) fn who_was_told(record: &IncidentRecord) -> Told {
     };
 
     let answer = told::answer(record);
+    let orders = told::orders_sentence(record, &report.timeline);
     Told {
         answer: Mark::new(tone(answer.reach), answer.text),
         rows: told::lines(record).into_iter().map(row).collect(),
         caveats: answer.caveats.join(" "),
-        trigger: told::trigger_sentence(record),
+        trigger: told::trigger_sentence(record)
+            .into_iter()
+            .chain(orders)
+            .reduce(|first, next| format!("{first} {next}")),
     }
+}
+
+/// Replaces all but the first and the last few lines about elections by one line that counts them.
+pub(super) fn fold_elections(timeline: &[TimelineEntry]) -> Vec<TimelineEntry> {
+    const KEPT_AT_EACH_END: usize = 2;
+
+    let elections =
+        Vec::from_iter((0..timeline.len()).filter(|nth| timeline[*nth].kind == EntryKind::Election));
+    let middle = elections.get(KEPT_AT_EACH_END..elections.len().saturating_sub(KEPT_AT_EACH_END));
+    let Some(folded @ &[first, .., last]) = middle else { return timeline.to_vec() };
+
+    let text = format!(
+        "{} more lines about elections, until {}, are in the postmortem draft",
+        grouped(folded.len() as u64),
+        moment(timeline[last].at, timeline[first].at).text
+    );
+    let mut kept = timeline[..first].to_vec();
+    kept.push(TimelineEntry::new(timeline[first].at, EntryKind::Election, text));
+    kept.extend(timeline[first..=last].iter().filter(|entry| entry.kind != EntryKind::Election).cloned());
+    kept.extend_from_slice(&timeline[last + 1..]);
+    kept
 }
 
 pub(super) fn story(model: &PageModel, report: &IncidentReport) -> Story {
@@ -296,8 +322,12 @@ pub(super) fn story(model: &PageModel, report: &IncidentReport) -> Story {
         remarks: remarks(record).into_iter().chain(shared_outage(model, record)).collect(),
         runs: record.impact.runs_delayed.iter().copied().collect(),
         divergences: record.divergences.iter().map(divergence_table).collect(),
-        timeline: report.timeline.iter().map(|entry| timeline_row(entry, record.started_at)).collect(),
-        told: who_was_told(record),
+        timeline: fold_elections(&report.timeline)
+            .iter()
+            .map(|entry| timeline_row(entry, record.started_at))
+            .collect(),
+        told: who_was_told(report),
+        is_timeline_cut: report.is_timeline_cut,
         truncated: report.truncated,
         evidence: first_evidence(record),
     }

@@ -2,7 +2,7 @@
 
 use super::incident::{divergence_table, remarks, timeline_row, who_was_told};
 use super::incidents::row;
-use crate::incidents::{IncidentRecord, IncidentReport};
+use crate::incidents::IncidentReport;
 use jiff::Timestamp;
 use program::text::{Part, begins_link, parts};
 use triage::Severity;
@@ -102,8 +102,8 @@ fn account_list(account: &Account, has_ended: bool) -> String {
 }
 
 /// The blocks of the section about the incident's alerts.
-fn told_section(record: &IncidentRecord) -> Vec<String> {
-    let told = who_was_told(record);
+fn told_section(report: &IncidentReport) -> Vec<String> {
+    let told = who_was_told(report);
     let answer = format!("{} {}", told.answer.text, told.caveats);
     let mut blocks = vec!["## Who was told".to_owned(), paragraph(&answer.replace('`', ""))];
 
@@ -154,7 +154,7 @@ pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
         ),
     }
 
-    blocks.extend(told_section(record));
+    blocks.extend(told_section(report));
 
     for divergence in record.divergences.iter().map(divergence_table) {
         blocks.extend([

@@ -259,6 +259,7 @@ fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
         timeline: vec![entry],
         logs: vec![],
         truncated: false,
+        is_timeline_cut: false,
     };
     let pages = [
         incident::page(&model, &report, Range::default(), &Err("busy".into()), &Default::default()).render(),
@@ -291,7 +292,8 @@ fn a_postmortem_mentions_nobody_links_nowhere_and_keeps_its_command() {
         instruction: Some("If @all stays away: `holdfast members remove 'a`b'`".into()),
         ..(*model.records[0]).clone()
     };
-    let report = IncidentReport { record, timeline: vec![], logs: vec![], truncated: false };
+    let report =
+        IncidentReport { record, timeline: vec![], logs: vec![], truncated: false, is_timeline_cut: false };
     let draft = postmortem::draft(&report, model.view.at);
     for line in [
         r"- @&#8203;Channel https\://a.example WWW\.a.example",
@@ -315,7 +317,13 @@ fn the_postmortem_of_a_repaired_incident_does_not_say_that_the_repair_is_under_w
     let draft = |ended_at| {
         let record =
             IncidentRecord { account: Some(account.clone()), ended_at, ..(*model.records[0]).clone() };
-        let report = IncidentReport { record, timeline: vec![], logs: vec![], truncated: false };
+        let report = IncidentReport {
+            record,
+            timeline: vec![],
+            logs: vec![],
+            truncated: false,
+            is_timeline_cut: false,
+        };
         postmortem::draft(&report, model.view.at)
     };
 
@@ -530,8 +538,13 @@ fn an_incident_links_to_the_dashboard_of_its_time_and_to_its_trace() {
     record.end(record.started_at, crate::incidents::IncidentOutcome::Repaired);
     record.trace_ids = vec!["4bf9".into()];
     let start_ms = record.started_at.as_millisecond();
-    let report =
-        crate::incidents::IncidentReport { record, timeline: vec![], logs: vec![], truncated: false };
+    let report = crate::incidents::IncidentReport {
+        record,
+        timeline: vec![],
+        logs: vec![],
+        truncated: false,
+        is_timeline_cut: false,
+    };
     let html = |links| {
         incident::page(&seen(), &report, Range::default(), &Err("busy".into()), &links).render().unwrap()
     };
@@ -572,7 +585,13 @@ fn the_time_without_writes_reads_well_with_and_without_a_number() {
     ] {
         let mut record = Arc::unwrap_or_clone(seen_crash().records.remove(0));
         (record.impact.seconds_without_writes, record.impact.unobserved_seconds) = (lost, unobserved);
-        let report = IncidentReport { record, timeline: vec![], logs: vec![], truncated: false };
+        let report = IncidentReport {
+            record,
+            timeline: vec![],
+            logs: vec![],
+            truncated: false,
+            is_timeline_cut: false,
+        };
         let page =
             incident::page(&seen(), &report, Range::default(), &Err("busy".into()), &Default::default());
         let html = page.render().unwrap();
@@ -590,4 +609,17 @@ fn a_term_is_outdated_only_within_its_cluster() {
     let rows = table::nodes(&PageModel { view: Arc::new(view), ..seen() }).rows;
     let tones = Vec::from_iter(rows.into_iter().map(|row| row.figures.unwrap().term.tone.class()));
     assert_eq!(tones, ["idle", "warn", "idle"]);
+}
+
+#[test]
+fn many_elections_are_folded_and_a_repair_among_them_stays() {
+    let at = seen().view.at;
+    let mut timeline = vec![TimelineEntry::new(at, EntryKind::Election, "no leader"); 30];
+    timeline.insert(15, TimelineEntry::new(at, EntryKind::Repair, "Step"));
+
+    let folded = super::incident::fold_elections(&timeline);
+
+    assert_eq!((folded.len(), folded[3].kind), (6, EntryKind::Repair));
+    assert!(folded[2].text.starts_with("26 more lines"), "{}", folded[2].text);
+    assert_eq!(super::incident::fold_elections(&timeline[..5]).len(), 5);
 }

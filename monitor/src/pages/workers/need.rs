@@ -108,8 +108,10 @@ pub(super) fn judge(present: Option<&PoolLoad>, usage: Option<&PoolUse>) -> Verd
             return verdict(Need::More, sentence);
         }
         if is_notable(for_slot) && recorded_need != Some(Need::More) {
-            let sentence =
-                format!("Right now, {} for a slot: more workers in this pool would help{first_step}.", waits(for_slot));
+            let sentence = format!(
+                "Right now, {} for a slot: more workers in this pool would help{first_step}.",
+                waits(for_slot)
+            );
             return verdict(Need::MoreAtPeaks, sentence);
         }
 
@@ -132,10 +134,9 @@ pub(super) fn judge(present: Option<&PoolLoad>, usage: Option<&PoolUse>) -> Verd
         Need::MoreAtPeaks => format!(
             "Tasks waited up to {for_slot} for a slot, but only {full} of the time: more workers in this pool would help only then."
         ),
-        Need::NotSlots => format!(
-            "Tasks waited up to {} although slots were free.",
-            span(usage.longest_other_wait_ms)
-        ),
+        Need::NotSlots => {
+            format!("Tasks waited up to {} although slots were free.", span(usage.longest_other_wait_ms))
+        }
         Need::Enough => enough(usage),
     };
     verdict(usage.need(), sentence)

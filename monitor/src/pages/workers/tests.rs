@@ -198,7 +198,8 @@ fn both_pages_show_a_workers_outcomes_and_its_last_error_stays_text() {
 
 #[test]
 fn a_wait_beside_free_slots_is_a_warning_that_names_the_pools_resource() {
-    let pools = json!({"pools": {"zone=a": {"slots": 2, "waiting_otherwise": {"tasks": 3, "longest_ms": 52_000}}}});
+    let pools =
+        json!({"pools": {"zone=a": {"slots": 2, "waiting_otherwise": {"tasks": 3, "longest_ms": 52_000}}}});
     let mut with_database = worker("a", "active", json!({"zone": "a"}));
     with_database["resources"] = json!({"db": 1});
 
