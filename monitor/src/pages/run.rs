@@ -249,7 +249,7 @@ pub fn run_page(
 
     let has_leader = model.view.leader.is_some();
     let tab = wanted.shown_tab(run, has_leader);
-    let list = list(model, run, tab, answer);
+    let list = list(model, run, wanted, tab, answer);
     let note = list_note(run, wanted, tab, answer, &list);
 
     let delaying_incidents =
@@ -417,7 +417,7 @@ struct List {
 }
 
 /// Turns a node's answer into the rows of `tab`. The list is empty if no node answered.
-fn list(model: &PageModel, run: &RunRecord, tab: Tab, answer: &Answer) -> List {
+fn list(model: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer) -> List {
     match answer {
         Answer::Tests(lookup) => {
             let context = Context { model, covers_several_runs: false };
@@ -432,14 +432,15 @@ fn list(model: &PageModel, run: &RunRecord, tab: Tab, answer: &Answer) -> List {
         }
         Answer::Running(lookup) => {
             let batches = lookup.value().map_or(&[][..], |answer| &answer.batches);
-            let rows: Vec<BatchRow> = batches.iter().map(|batch| batch_row(model, batch)).collect();
+            let (rows, next) = one_page(batches.iter().map(|batch| batch_row(model, batch)), wanted);
             let total = lookup.value().map(|_| rows.len() as u64);
-            List { source: lookup.source_notice(model), listed: RunListing::Batches(rows), next: None, total }
+            List { source: lookup.source_notice(model), listed: RunListing::Batches(rows), next, total }
         }
         Answer::Workers(lookup) => {
-            let rows = worker_rows(run, lookup.value().map_or(&[], |answer| &answer.workers));
+            let all_rows = worker_rows(run, lookup.value().map_or(&[], |answer| &answer.workers));
+            let (rows, next) = one_page(all_rows.into_iter(), wanted);
             let total = lookup.value().map(|_| rows.len() as u64);
-            List { source: lookup.source_notice(model), listed: RunListing::Workers(rows), next: None, total }
+            List { source: lookup.source_notice(model), listed: RunListing::Workers(rows), next, total }
         }
         Answer::Tasks(lookup) => {
             let rows = lookup.value().map(|page| task_rows(model, &page.tasks)).unwrap_or_default();
@@ -448,6 +449,15 @@ fn list(model: &PageModel, run: &RunRecord, tab: Tab, answer: &Answer) -> List {
             List { source: lookup.source_notice(model), listed: RunListing::Tasks(rows), next, total }
         }
     }
+}
+
+/// Cuts the wanted page out of a list that a node sends whole. Also returns the value of `after` for the next page.
+fn one_page<T>(rows: impl ExactSizeIterator<Item = T>, wanted: &ListQuery) -> (Vec<T>, Option<String>) {
+    // The list may have shrunk since the link to this page was made.
+    let skipped = wanted.after.parse().ok().filter(|skipped| *skipped < rows.len()).unwrap_or(0);
+    let end = skipped + TESTS_PER_PAGE;
+    let next = (end < rows.len()).then(|| end.to_string());
+    (rows.skip(skipped).take(TESTS_PER_PAGE).collect(), next)
 }
 
 /// The note that says why the list is empty, what it lacks, or how many entries it has. The note may be empty.

@@ -348,6 +348,23 @@ fn workers_of_a_run_lead_to_their_tests() {
 }
 
 #[test]
+fn the_workers_of_a_large_run_come_in_pages() {
+    let worker = |number| json!({"worker_id": format!("w{number}"), "tests": 1, "failed": 0, "flaky": 0, "seconds": 1.0});
+    let workers = json!({"workers": Vec::from_iter((0..150).map(worker))});
+    let answer = Answer::Workers(answered(serde_json::from_value(workers).unwrap()));
+    let page_after = |after: &str| {
+        let wanted = ListQuery { tab: Some(Tab::Workers), after: after.to_owned(), ..ListQuery::default() };
+        run::run_page(&seen_at(60.0), &run(418, 2_000), None, &wanted, &answer)
+    };
+
+    let first = page_after("");
+    let second = page_after("100");
+
+    assert!(first.next.as_ref().unwrap().contains("after=100") && second.next.is_none());
+    assert!(!first.render().unwrap().contains(">w100<") && second.render().unwrap().contains(">w100<"));
+}
+
+#[test]
 fn what_runs_now_is_named() {
     let mut run = run(418, 2_000);
     run.tasks.running = 2;
