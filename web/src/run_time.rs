@@ -60,7 +60,8 @@ pub struct IncidentBand {
 /// One slot of a worker.
 #[derive(Debug, Clone)]
 pub struct WaterfallLane {
-    /// The worker's name; empty if the lane above belongs to the same worker.
+    pub worker: String,
+    /// The part of the worker's name that is shown; empty if the lane above belongs to the same worker.
     pub name: String,
     pub bars: Vec<WaterfallBar>,
 }

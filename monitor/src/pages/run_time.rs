@@ -20,6 +20,8 @@ const MIN_BLOCK_PERCENT: f64 = 0.05;
 const MIN_BAND_PERCENT: f64 = 0.4;
 /// A narrower block of the critical path has no room for its name.
 const MIN_LABELLED_PERCENT: f64 = 15.0;
+/// A worker's name of this length fits beside its lane on a phone.
+const SHORT_NAME_BYTES: usize = 11;
 /// The round distances between ticks, in seconds.
 const TICK_SECONDS: [f64; 18] = [
     0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0, 60.0, 120.0, 300.0, 600.0, 900.0, 1_800.0, 3_600.0,
@@ -120,15 +122,31 @@ impl Scale {
 }
 
 fn lanes(timeline: &RunTimeline, scale: Scale) -> Vec<WaterfallLane> {
+    let names = Vec::from_iter(timeline.lanes.iter().map(|lane| lane.worker_id.as_str()));
+    let shared = shared_beginning(&names);
+
     let mut lanes = Vec::new();
     for of_worker in timeline.lanes.chunk_by(|a, b| a.worker_id == b.worker_id) {
-        let mut name = shorten(&of_worker[0].worker_id, 128);
+        let id = &of_worker[0].worker_id;
+        let ellipsis = if shared.is_empty() { "" } else { "…" };
+        let mut name = format!("{ellipsis}{}", shorten(&id[shared.len()..], 60));
         for lane in of_worker {
             let bars = lane.bars.iter().map(|found| bar(found, scale)).collect();
-            lanes.push(WaterfallLane { name: std::mem::take(&mut name), bars });
+            lanes.push(WaterfallLane { worker: shorten(id, 128), name: std::mem::take(&mut name), bars });
         }
     }
     lanes
+}
+
+/// The words with which all of these different, long names begin. A phone would show nothing else of them.
+fn shared_beginning<'a>(names: &[&'a str]) -> &'a str {
+    let Some(first) = names.first().filter(|first| first.len() > SHORT_NAME_BYTES) else { return "" };
+    if names.iter().all(|name| name == first) {
+        return "";
+    }
+
+    let mut beginnings = first.rmatch_indices(['-', '.', '_']).map(|(at, _)| &first[..=at]);
+    beginnings.find(|beginning| names.iter().all(|name| name.starts_with(beginning))).unwrap_or_default()
 }
 
 fn bar(bar: &LaneBar, scale: Scale) -> WaterfallBar {
@@ -192,5 +210,17 @@ fn note(timeline: &RunTimeline, has_hidden_slots: bool) -> String {
         )
     } else {
         format!("{PATH} Pale tasks are not on it. Each row is one slot of a worker.")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_names_lose_the_words_that_they_share() {
+        assert_eq!(shared_beginning(&["ci-runner-0017.eu", "ci-runner-0018.eu"]), "ci-runner-");
+        assert_eq!(shared_beginning(&["ci-runner-0017.eu", "ci-runner-0017.eu"]), "");
+        assert_eq!(shared_beginning(&["worker-a", "worker-b"]), "");
     }
 }
