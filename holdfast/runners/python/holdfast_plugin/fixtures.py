@@ -30,7 +30,7 @@ class SharedFixtures:
         # The shares of the fixtures that were torn down since the last test ended.
         self.ended_shares: Dict[Any, float] = {}
         # The fixture that is being timed. One that it asks for meanwhile counts as a part of it.
-        self.timed: Optional[Any] = None
+        self.timed: Any = None
         self.timed_since = 0.0
 
     def start(self, fixturedef: Any) -> None:
@@ -38,11 +38,13 @@ class SharedFixtures:
             self.timed, self.timed_since = fixturedef, now()
 
     def stop(self, fixturedef: Any) -> float:
+        name = fixturedef.argname
         if self.timed is not fixturedef:
             return 0.0
+
         self.timed = None
         seconds = now() - self.timed_since
-        self.spent[fixturedef.argname] = self.spent.get(fixturedef.argname, 0.0) + seconds
+        self.spent[name] = self.spent.get(name, 0.0) + seconds
         return seconds
 
     @pytest.hookimpl(hookwrapper=True)
