@@ -159,8 +159,8 @@ fn load_of<'a, 'w: 'a>(workers: impl Iterator<Item = &'a ListedWorker<'w>>) -> P
 
 /// Warns if there are workers, but none of them takes tasks.
 fn service_warning(all: &[ListedWorker<'_>]) -> Option<Mark> {
-    let text = "No worker is in service, so new tasks will wait. Start one with `holdfast worker`, or bring back one \
-                from the list below.";
+    let text = "No worker is in service, so new tasks will wait. Start one with `holdfast worker` on a host that can \
+                run your tasks, or bring back one from the list below.";
     (!all.is_empty() && load_of(all.iter()).workers == 0).then(|| Mark::new(Tone::Warn, text))
 }
 
