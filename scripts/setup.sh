@@ -104,10 +104,41 @@ choose_bundled() {
     touch .duckdb/bundled
 }
 
+fetch_library() {
+    command -v cargo >/dev/null || fail "cargo is missing: install Rust (rustup) first"
+    say "setting up libduckdb $duckdb_version in .duckdb"
+    library_from_npm || library_from_crate || return 1
+    say "  done"
+}
+
+# For programs that are installed elsewhere: only the library with the pinned hash will do, and nothing is compiled.
+setup_prebuilt() {
+    local or_compile='compile DuckDB with "cargo install --locked --git URL holdfast", which needs a C++ compiler'
+    if [ "$(platform)" != linux-x64 ] || ! getconf GNU_LIBC_VERSION >/dev/null 2>&1; then
+        fail "the prebuilt DuckDB needs Linux with glibc on x86-64. On another Linux, $or_compile"
+    fi
+
+    if [ -n "${DUCKDB_LIB_DIR:-}" ]; then
+        local given=$DUCKDB_LIB_DIR/libduckdb.so
+        [ -f "$given" ] || fail "DUCKDB_LIB_DIR is $DUCKDB_LIB_DIR, but libduckdb.so is not there"
+        [ "$(sha256_of "$given")" = "$duckdb_sha256_linux_x64" ] \
+            || fail "$given is not DuckDB $duckdb_version with sha256 $duckdb_sha256_linux_x64. Unset DUCKDB_LIB_DIR to fetch that"
+        return
+    fi
+
+    library_is_right || fetch_library || fail "could not fetch the prebuilt DuckDB $duckdb_version. Do one of these:
+  - install npm, and let it reach a registry
+  - set DUCKDB_LIB_DIR to a folder with the libduckdb.so of the npm package @duckdb/node-bindings-linux-x64@$duckdb_package_version
+  - $or_compile"
+    rm -f .duckdb/bundled
+}
+
 setup() {
     [ "${1:-}" != --bundled ] || { choose_bundled; return; }
-    [ $# -eq 0 ] || fail "setup takes --bundled or nothing, not: $*"
     command -v cc >/dev/null || fail "a C compiler is missing (Debian package build-essential)"
+    [ "${1:-}" != --prebuilt ] || { setup_prebuilt; return; }
+    [ $# -eq 0 ] || fail "setup takes --bundled, --prebuilt or nothing, not: $*"
+
     if [ -n "${DUCKDB_LIB_DIR:-}" ]; then
         [ -f "$DUCKDB_LIB_DIR/$(library_name)" ] || fail "DUCKDB_LIB_DIR is $DUCKDB_LIB_DIR, but $(library_name) is not there"
         return
@@ -117,11 +148,7 @@ setup() {
         return
     fi
     [ ! -f .duckdb/bundled ] || return 0
-    command -v cargo >/dev/null || fail "cargo is missing: install Rust (rustup) first"
-    say "setting up libduckdb $duckdb_version in .duckdb"
-    if library_from_npm || library_from_crate; then
-        say "  done"
-    else
+    if ! fetch_library; then
         say "  no prebuilt library could be had"
         choose_bundled
     fi
