@@ -58,6 +58,8 @@ struct Description {
     installed: Vec<PathBuf>,
     /// Editable installs, and the other folders of `sys.path`.
     sources: Vec<PathBuf>,
+    /// What Holdfast's own wheels have installed into this environment.
+    holdfast_files: Vec<PathBuf>,
 }
 
 /// Why a worker's own environment would test other code than the client's.
@@ -197,7 +199,8 @@ impl Description {
 
     /// Returns the patterns of the files in the environment that are not sent.
     fn excluded_patterns(&self) -> Vec<String> {
-        let mut patterns = Vec::new();
+        let mut patterns: Vec<String> = self.holdfast_files.iter().map(|file| Rules::literal(file)).collect();
+
         // Leave out the `.git` folders of pip's checkouts in `src`, because a repository's URL may contain a token.
         if let Some(folder) = &self.virtual_environment {
             patterns.push(format!("{}/src/*/.git", Rules::literal(folder)));

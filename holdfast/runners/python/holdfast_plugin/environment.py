@@ -4,6 +4,7 @@ The client uses this to choose the folders that it sends. A worker compares its 
 Nothing here imports a module of the project.
 """
 
+import csv
 import hashlib
 import importlib.util
 import json
@@ -18,6 +19,8 @@ from urllib.parse import unquote, urlparse
 # An interpreter in one of these places belongs to the machine, and is never sent.
 SYSTEM_PREFIXES = ("/", "/usr", "/usr/local")
 MAX_MODULES = 50
+# Holdfast's own wheels (scripts/wheels.py). They hold large programs that no test needs.
+OWN_DISTRIBUTIONS = ("holdfast_command", "holdfast_stack")
 
 
 def describe(asked_modules: Optional[List[str]]) -> Dict[str, Any]:
@@ -28,6 +31,8 @@ def describe(asked_modules: Optional[List[str]]) -> Dict[str, Any]:
     names: List[str] = []
     for folder in search_path:
         for record in records_in(folder):
+            if is_holdfast(record):
+                continue
             name, _, version = record.stem.partition("-")
             source = editable_source(record)
             packages.setdefault(re.sub(r"[-_.]+", "-", name).lower(), identity(record, version, source))
@@ -47,6 +52,9 @@ def describe(asked_modules: Optional[List[str]]) -> Dict[str, Any]:
     base = Path(getattr(sys, "real_prefix", sys.base_prefix))
     is_system = os.path.realpath(str(base)) in SYSTEM_PREFIXES or str(base).startswith("/nix/store/")
     is_virtual = sys.prefix != str(base)
+    interpreters = [] if is_system else spellings_of(base)
+    # An interpreter's programs are sent even if its packages are not in use.
+    package_folders = search_path + [at for home in interpreters for at in Path(home).glob("lib/python*/site-packages")]
     return {
         "python": {
             "program": os.path.abspath(sys.argv[0]),
@@ -56,11 +64,12 @@ def describe(asked_modules: Optional[List[str]]) -> Dict[str, Any]:
             "modules": modules,
         },
         "virtual_environment": sys.prefix if is_virtual else None,
-        "interpreters": [] if is_system else spellings_of(base),
+        "interpreters": interpreters,
         "uses_interpreters_packages": any(base in at.parents and at.name.endswith("-packages") for at in search_path),
         "installed": [str(folder) for folder in installed]
         + [str(record) for folder in sources for record in folder.glob("*.egg-info") if record.is_dir()],
         "sources": [str(folder) for folder in editable + sources if folder.is_dir()],
+        "holdfast_files": sorted({file for folder in package_folders for file in holdfast_files_of(folder)}),
     }
 
 
@@ -74,6 +83,26 @@ def read(file: Path) -> str:
 def records_in(folder: Path) -> List[Path]:
     """The metadata of the packages that are installed in a folder."""
     return sorted([*folder.glob("*.dist-info"), *folder.glob("*.egg-info")])
+
+
+def is_holdfast(record: Path) -> bool:
+    return record.stem.partition("-")[0] in OWN_DISTRIBUTIONS
+
+
+def holdfast_files_of(folder: Path) -> Iterator[str]:
+    """What Holdfast's wheels have installed, if this folder of packages has their metadata."""
+    for record in filter(is_holdfast, records_in(folder)):
+        paths = [str(record)]
+        for row in csv.reader(read(record / "RECORD").splitlines()):
+            path = os.path.normpath(str(folder / row[0])) if row else ""
+            # Another package may have replaced a program with a name as common as `monitor`.
+            if os.path.isfile(path) and row[2:] == [str(os.path.getsize(path))]:
+                paths.append(path)
+
+        for path in paths:
+            yield path
+            # A folder such as lib64 is a link to the one that is sent.
+            yield os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path))
 
 
 def editable_source(record: Path) -> Optional[Path]:

@@ -84,6 +84,39 @@ fn a_virtual_environment_travels_with_its_editable_folders() {
 }
 
 #[test]
+fn holdfasts_own_wheel_stays_behind() {
+    let Some(tools) = python_tools("pytest") else { return };
+    let test = "import os, sys
+def test_environment():
+    ours = ['bin/coordinator', 'bin/holdfast', 'bin/recovery', 'lib/holdfast/libduckdb.so']
+    assert [file for file in ours if os.path.exists(f'{sys.prefix}/{file}')] == []
+    assert os.path.exists(f'{sys.prefix}/bin/monitor')
+";
+    let Some(mut team) = Team::with(1, &[("test_shop.py", test)]) else { return };
+    let files =
+        ["bin/coordinator", "bin/holdfast", "bin/monitor", "bin/recovery", "lib/holdfast/libduckdb.so"];
+    team.write("home/usr", &files.map(|file| (file, "stands for a large file")));
+    let install = format!(
+        r#"cp -a '{tools}/..' .venv && sed -i "1s|.*|#!$PWD/.venv/bin/python3|" .venv/bin/pytest &&
+        python3 -B '{root}/scripts/wheels.py' ../usr any .. &&
+        if .venv/bin/python3 -c 'import pip'; then pip='-m pip'; else pip=$(echo '{root}'/.tools/usr/share/python-wheels/pip-*.whl)/pip; fi &&
+        .venv/bin/python3 $pip install --quiet --no-index ../holdfast_stack-*.whl &&
+        test -x .venv/bin/coordinator && test -f .venv/lib/holdfast/libduckdb.so"#,
+        tools = tools.display(),
+        root = concat!(env!("CARGO_MANIFEST_DIR"), "/.."),
+    );
+    team.expect(&install, 0, &[]);
+    team.write("home/shop/.venv/bin", &[("monitor", "another package's program")]);
+    team.add_worker("w1", Machine::Host, &[]);
+
+    team.expect(
+        r#"real=$(command -v holdfast); PATH=$PWD/.venv/bin:$PATH "$real" test pytest"#,
+        0,
+        &["1 passed"],
+    );
+}
+
+#[test]
 fn each_kind_of_worker_runs_rust_tests_without_a_toolchain() {
     let Some(mut team) = Team::with(1, &CRATE) else { return };
     add_each_kind_of_worker(&mut team);
