@@ -10,6 +10,7 @@ mod client_32810c5;
 mod client_b4aa6a8;
 mod client_f4b3bc8;
 mod client_v0_3_0;
+mod client_v0_4_0;
 
 use std::process::Command;
 use testbed::Cluster;
@@ -72,4 +73,5 @@ async fn the_rust_client_of_each_release_works() {
     client_b4aa6a8::run(cluster.addresses()).await.unwrap();
     client_32810c5::run(cluster.addresses()).await.unwrap();
     client_v0_3_0::run(cluster.addresses()).await.unwrap();
+    client_v0_4_0::run(cluster.addresses()).await.unwrap();
 }
