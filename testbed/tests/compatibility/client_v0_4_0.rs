@@ -234,42 +234,6 @@ const _: () = {
         };
     }
     {
-        use api::check_in::PauseEnds;
-        use api::holds::{Holds, TakeOver};
-        use api::repair_orders::released_form::{
-            Entry, Translation, is_owned_by, node_pause_entry, pause_ends, paused_nodes, read_entry,
-            retry_entry, text_in,
-        };
-        use api::repair_orders::{Pause, PauseText, Pauses, Retry};
-        let _ = |entry: Entry<'_>| match entry {
-            Entry::TakeOver(take_over) => {
-                let _: &TakeOver = take_over;
-            }
-            Entry::NodePause(node) => {
-                let _: &str = node;
-            }
-            Entry::Retry(retry) => {
-                let _: Retry = retry;
-            }
-        };
-        let _: fn(&TakeOver) -> Entry<'_> = read_entry;
-        let _: fn(&Retry) -> TakeOver = retry_entry;
-        let _: fn(&PauseText, Option<&str>) -> Option<TakeOver> = node_pause_entry;
-        let _: fn(&[TakeOver]) -> Option<&String> = |entries| paused_nodes(entries).next();
-        let _: fn(&Holds, Option<&str>) -> PauseText = text_in;
-        let _: fn(&Holds) -> PauseEnds = pause_ends;
-        let _: fn(&Pause, Option<&str>) -> bool = is_owned_by;
-        let _: fn(&Pauses, &Holds, Option<&str>) -> Translation = Translation::new;
-        let _: fn(&Translation) -> &PauseText = Translation::text;
-        let _: fn(&Translation) -> bool = Translation::is_foreign;
-        let _: fn(&Translation) -> u64 = Translation::highest_version;
-        let _: fn(&Translation) -> Vec<Pause> = Translation::in_force;
-        let _: fn(&Translation, &[Pause]) -> bool = Translation::is_text_true_to;
-        let _: fn(&Translation, &[Pause]) -> bool = Translation::has_room_for;
-        let _: fn(&Translation, &[Pause], u64) -> PauseText = Translation::write;
-        let _: fn(&Translation, &[Pause], &PauseText, u64) -> Pauses = Translation::changes;
-    }
-    {
         use api::past::StoppedWorkers;
         use api::report::NodeFacts;
         use api::task::TaskState;
@@ -308,12 +272,15 @@ const _: () = {
                 remedy: Option<Speedup>, path: Vec<PathStretch>, lanes: Vec<SlotLane>, workers: u32,
                 slots: u32, running: Vec<f64> }
         }
-        literals! {
+        fields! {
             PathStretch { part: Part, from: f64, seconds: f64 }
             SlotLane { worker_id: String, bars: Vec<LaneBar> }
             LaneBar { task_id: String, attempts: u32, tests: u64, is_critical: bool,
                 stretches: Vec<PathStretch> }
         }
+        let _: fn(Part, f64, f64) -> PathStretch = PathStretch::new;
+        let _: fn(String, Vec<LaneBar>) -> SlotLane = SlotLane::new;
+        let _ = LaneBar::default();
         let _: [&str; 5] = [LEAD_IN_LABEL, PREPARING_MS, RETURNING_MS, FIXTURES_MS, FIXTURE_PREFIX];
         let _ = [
             Part::Collecting,

@@ -81,18 +81,17 @@ pub(super) fn draw(
                 in_a_row(first.from_ms, totals(positions.iter().flat_map(|position| &works[*position].steps)))
             }
         };
-        LaneBar {
-            task_id: first.attempt.task_id.clone(),
-            attempts: positions.len() as u32,
-            tests: positions.iter().map(|position| works[*position].attempt.verdicts.count).sum(),
-            is_critical: positions.iter().any(is_critical),
-            stretches: steps.iter().map(|step| step.stretch(run.start)).collect(),
-        }
+
+        let mut bar = LaneBar::default();
+        bar.task_id = first.attempt.task_id.clone();
+        bar.attempts = positions.len() as u32;
+        bar.tests = positions.iter().map(|position| works[*position].attempt.verdicts.count).sum();
+        bar.is_critical = positions.iter().any(is_critical);
+        bar.stretches = steps.iter().map(|step| step.stretch(run.start)).collect();
+        bar
     };
-    let lane = |slot: &Slot| SlotLane {
-        worker_id: worker_of(slot).clone(),
-        bars: slot.chunk_by(share_a_bar).map(bar).collect(),
-    };
+    let lane =
+        |slot: &Slot| SlotLane::new(worker_of(slot).clone(), slot.chunk_by(share_a_bar).map(bar).collect());
     slots.iter().map(lane).collect()
 }
 

@@ -39,11 +39,7 @@ impl Step {
     }
 
     fn stretch(&self, began_ms: i64) -> PathStretch {
-        PathStretch {
-            part: self.part,
-            from: seconds(self.from_ms - began_ms),
-            seconds: seconds(self.millis()),
-        }
+        PathStretch::new(self.part, seconds(self.from_ms - began_ms), seconds(self.millis()))
     }
 }
 

@@ -6,8 +6,10 @@
 //! neither can overwrite the other's pause.
 //!
 //! Releases up to 0.3.0 know orders only as [`crate::holds::Holds`]. Every order is also sent and stored in that form,
-//! and [`released_form`] translates between the two.
+//! and `released_form` translates between the two.
 
+// Public only for Holdfast's own programs, which will drop it when they stop working beside 0.3.0.
+#[doc(hidden)]
 pub mod released_form;
 
 use crate::holds::max_version;

@@ -154,6 +154,7 @@ pub enum Speedup {
 
 /// A stretch of time that belongs to one part.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
+#[non_exhaustive]
 pub struct PathStretch {
     /// What the time was spent on.
     pub part: Part,
@@ -163,8 +164,16 @@ pub struct PathStretch {
     pub seconds: f64,
 }
 
+impl PathStretch {
+    /// The stretch of `part` that begins at `from` and lasts for `seconds`.
+    pub fn new(part: Part, from: f64, seconds: f64) -> PathStretch {
+        PathStretch { part, from, seconds }
+    }
+}
+
 /// What one slot of a worker did for a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
+#[non_exhaustive]
 pub struct SlotLane {
     /// The worker's id.
     pub worker_id: String,
@@ -172,8 +181,16 @@ pub struct SlotLane {
     pub bars: Vec<LaneBar>,
 }
 
+impl SlotLane {
+    /// The lane of one slot of this worker.
+    pub fn new(worker_id: String, bars: Vec<LaneBar>) -> SlotLane {
+        SlotLane { worker_id, bars }
+    }
+}
+
 /// One attempt at a task, or several short ones that followed each other.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
+#[non_exhaustive]
 pub struct LaneBar {
     /// The id of the first task.
     pub task_id: String,
