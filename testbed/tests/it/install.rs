@@ -47,7 +47,7 @@ fn packages_images_and_the_manual_name_this_version() {
         ("deploy/helm/holdfast/Chart.yaml", format!("\nversion: {version}\nappVersion: {version}\n")),
         ("deploy/kubernetes/base/kustomization.yaml", format!("newTag: {version}\n")),
         ("docs/install.md", format!("holdfast_{version}-")),
-        ("CHANGELOG.md", format!("\n## {version}\n")),
+        ("CHANGELOG.md", format!("\n## {version} (20")),
     ] {
         assert!(std::fs::read_to_string(root.join(file)).unwrap().contains(&text), "{file} lacks {text:?}");
     }
