@@ -3,13 +3,17 @@
 
 target_folder() { printf '%s' "${CARGO_TARGET_DIR:-$root/target}"; }
 
-# Runs cargo so that `up` and `test` share all that they compile. Only coordinator-failpoints can arm a failpoint.
+# Further options of `cargo_debug`. `up` leaves them out.
+quick_node=(--config .config/quick-node.toml)
+
+# Runs cargo so that `up` and `test` share what they compile. Only coordinator-failpoints can arm a failpoint.
 cargo_debug() { # COMMAND [ARGUMENTS...]
     local verb=("$1") wrapper=()
     [ "$1" != nextest ] || verb+=(run)
     ! clippy-driver --version >/dev/null 2>&1 || wrapper=(--config 'build.rustc-workspace-wrapper="scripts/compile.sh"')
     # shellcheck disable=SC2046 # features is one word or none
-    CARGO_INCREMENTAL=0 cargo "${verb[@]}" "${wrapper[@]}" --locked --workspace --features=coordinator/failpoints $(features) "${@:2}"
+    CARGO_INCREMENTAL=0 cargo "${verb[@]}" "${wrapper[@]}" "${quick_node[@]}" --locked --workspace \
+        --features=coordinator/failpoints $(features) "${@:2}"
 }
 
 build_programs() { # PROFILE (release, debug or dist) [--bin MORE...]

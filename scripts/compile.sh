@@ -1,13 +1,18 @@
 #!/bin/sh
 # In the debug builds of ./dev, cargo compiles the workspace's own crates through this script.
-#
-# The tests spend their time in a node, so optimizing its busy crates saves more than it costs. A profile can't do that:
-# it would optimize their test code too, and slow down every edit under plain cargo.
-case "${CARGO_PKG_NAME:-} $* " in
-    *" --test "*) ;;
-    api-types\ * | listener\ * | coordinator-core\ * | coordinator-http\ * | coordinator-node\ * | coordinator-store\ * | coordinator-telemetry\ *)
-        set -- "$@" -C opt-level=1 -C debug-assertions=on ;;
-esac
-# Clippy's compiler gives the lints with the build; `cargo clippy` would compile every dependency a second time.
+
 # One code unit takes less processor time than sixteen.
-exec clippy-driver "$@" -C codegen-units=1
+set -- "$@" -C codegen-units=1
+
+# A profile that optimizes a crate optimizes its test code too, which takes longer than those tests run.
+case " $* " in
+    *" --test "*)
+        case " $* " in *" opt-level=1 "*) set -- "$@" -C opt-level=0 ;; esac ;;
+esac
+
+# Clippy's compiler gives the lints with the build; `cargo clippy` would compile every dependency a second time.
+# A library is linted when it is compiled again with its unit tests, so `./dev up` does not wait for that.
+case " $* " in
+    *" --crate-type lib "*) exec "$@" ;;
+    *) exec clippy-driver "$@" ;;
+esac

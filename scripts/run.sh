@@ -28,9 +28,24 @@ bench() {
     esac
 }
 
+# Says how long `up` will build. The processor times are those of a fast and a slow machine in docs/benchmarks.md.
+announce_build() { # PROFILE
+    local fast=8 slow=17 cores
+    if [ -x "$(target_folder)/$1/recovery" ]; then
+        say "building what has changed, which takes seconds if nothing has"
+        return
+    fi
+    [ "$1" = debug ] || { fast=18 && slow=40; }
+    [ ! -f .duckdb/bundled ] || { fast=$((fast + 25)) && slow=$((slow + 50)); }
+
+    # The longest chain of crates that wait for each other leaves further cores idle.
+    cores=$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
+    [ "$cores" -le 4 ] || cores=4
+    say "the first build takes about $((fast / cores)) to $(((slow + cores - 1) / cores)) minutes on this machine; later starts take seconds"
+}
+
 up() {
     local profile argument arguments=() fresh=(--fresh) drill=(--drill)
-    # The build that `./dev test` uses too.
     profile=$(profile_among --profile=debug "$@")
     while [ $# -gt 0 ]; do
         argument=$1
@@ -44,7 +59,11 @@ up() {
         esac
         arguments+=("$argument")
     done
+
     setup
+    announce_build "$profile"
+    # shellcheck disable=SC2034 # read in build.sh
+    quick_node=()
     build_programs "$profile"
     exec "$(target_folder)/$profile/holdfast" up --data .holdfast --workers 2 "${fresh[@]}" "${drill[@]}" "${arguments[@]}"
 }
