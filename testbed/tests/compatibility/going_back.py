@@ -7,12 +7,14 @@ import sys
 import tarfile
 import tempfile
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
 from check import assert_contains, assert_equal_and_sound
 from cluster import NODES, Cluster, until
+from ledger import Ledger
 from mixed_pauses import mixed_pauses
 from record import TIMES, lease
 
@@ -23,6 +25,16 @@ def test_passes() -> None:
 
 def test_fails() -> None:
     assert 1 == 2
+"""
+# It takes longer than the restart of a program.
+LONG_SUITE = """
+import time
+import pytest
+
+@pytest.mark.parametrize("number", range(20))
+def test_number(number: int) -> None:
+    time.sleep(0.2)
+    assert number != 7
 """
 
 
@@ -235,6 +247,79 @@ def round_trip(cluster: Cluster, released: Path, python: Path) -> None:
     run_suites(cluster, python)
 
 
+def crash_and_return(cluster: Cluster) -> str:
+    """Kills a node, starts it again once the monitor and the daemon have recorded that, and returns the incident."""
+
+    def open_crashes() -> list[str]:
+        incidents = cluster.ask("monitor", "/api/incidents")["incidents"]
+        return [one["id"] for one in incidents if one["cause"] == "crashed" and not one["ended_at"]]
+
+    def audited_crashes() -> set[str]:
+        audit = cluster.ask("recovery", "/api/audit?limit=1000")["records"]
+        return {record["id"] for record in audit if record.get("kind") == "process_crash"}
+
+    earlier = audited_crashes()
+    cluster.kill("node-3")
+    incident = until("an incident", open_crashes)[0]
+    until("its audit record", lambda: audited_crashes() - earlier)
+
+    cluster.serve("node-3")
+    until("the incident's end", lambda: cluster.ask("monitor", f"/api/incidents/{incident}")["ended_at"])
+    return f"/api/incidents/{incident}"
+
+
+def under_load(cluster: Cluster, released: Path, python: Path) -> None:
+    """Upgrades, goes back, upgrades again and finalizes, while one run follows the other."""
+    current = cluster.programs
+    (cluster.folder / "shop").mkdir()
+    (cluster.folder / "shop/pytest.ini").touch()
+    (cluster.folder / "shop/test_shop.py").write_text(LONG_SUITE)
+
+    cluster.programs = released
+    cluster.serve(*NODES)
+    cluster.serve("recovery", "monitor")
+    cluster.ask("recovery", "/api/brake", {"on": True, "why": "the test restarts the nodes"})
+    start_worker(cluster)
+
+    is_over = threading.Event()
+    outputs: list[str] = []
+
+    def keep_testing() -> None:
+        while not is_over.is_set():
+            outputs.append(holdfast(cluster, "test pytest", 1, subfolder="shop", PATH=f"{python}:/usr/bin:/bin"))
+            assert "19 passed" in outputs[-1] and "1 failed" in outputs[-1], outputs[-1]
+
+    with ThreadPoolExecutor() as pool:
+        testing = pool.submit(keep_testing)
+
+        def await_two_runs() -> None:
+            wanted = len(outputs) + 2
+            until("two more runs", lambda: len(outputs) >= wanted or testing.done())
+            if testing.done():
+                testing.result()
+
+        ledger = Ledger(cluster)
+        try:
+            for programs in (current, released, current):
+                await_two_runs()
+                ledger.add(crash_and_return(cluster))
+                switch_programs(cluster, programs)
+                ledger.check()
+
+            until("no obstacle", lambda: "obstacle" not in cluster.ask("node-1", "/api/cluster/upgrade"))
+            assert not cluster.ask("node-1", "/api/cluster/upgrade")["finalized"]
+            assert json.loads(holdfast(cluster, "upgrade finalize --json"))["finalized"]
+            await_two_runs()
+        finally:
+            is_over.set()
+        testing.result()
+
+    ledger.check()
+    assert_equal_and_sound(cluster)
+    assert len(cluster.ask("node-1", "/api/runs?limit=200")["runs"]) == len(outputs)
+    print(f"{len(outputs)} runs, {len(ledger.incidents)} incidents and {len(ledger.audit)} audit records were kept")
+
+
 def serve_webhook(statuses: list[str]) -> str:
     """Starts a webhook that appends the status of each message to `statuses`, and returns its URL."""
 
@@ -298,6 +383,8 @@ def main() -> None:
         paths = [Path(given).resolve() for given in folders]
         if name == "round_trip":
             round_trip(cluster, *paths)
+        elif name == "under_load":
+            under_load(cluster, *paths)
         elif name == "mixed_pauses":
             mixed_pauses(cluster, *paths)
         elif name == "alerts":

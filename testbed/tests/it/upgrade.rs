@@ -169,6 +169,13 @@ mod slow {
     }
 
     #[test]
+    fn runs_go_on_while_a_cluster_is_upgraded_goes_back_and_is_upgraded_for_good() {
+        let Some(released) = released_programs(PREVIOUS_RELEASE) else { return };
+        let Some(python) = crate::verdicts::python_tools("pytest") else { return };
+        check_going_back("under_load", &[released, python]);
+    }
+
+    #[test]
     fn the_previous_release_opens_the_records_of_alerts() {
         let Some(released) = released_programs(PREVIOUS_RELEASE) else { return };
         check_going_back("alerts", &[released]);
