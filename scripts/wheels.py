@@ -31,7 +31,7 @@ LIBRARY_FOLDER = "lib/holdfast"
 class Distribution:
     """What one wheel installs. The name `holdfast` on PyPI belongs to another project, so ours have a suffix.
 
-    The pytest plugin knows these names, to keep their files from being sent to workers (holdfast_plugin/environment.py).
+    The pytest plugin knows these names, so that their files are not sent to workers (holdfast_plugin/environment.py).
     """
 
     name: str
@@ -136,7 +136,7 @@ def prepare_metadata_for_build_wheel(metadata_directory: str, config_settings: o
 
 def build_wheel(wheel_directory: str, config_settings: object = None, metadata_directory: object = None) -> str:
     if not shutil.which("cargo"):
-        sys.exit("Building Holdfast needs Rust, but cargo is not on PATH. Install Rust with rustup, or install a wheel.")
+        sys.exit("Building Holdfast needs Rust, but cargo is not on PATH. Install Rust with rustup, or use a wheel.")
     library = prebuilt_library()
 
     # uv keeps its checkouts, so the build's files must not stay in this one. /tmp may be too small for them.
