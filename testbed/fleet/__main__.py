@@ -10,7 +10,7 @@ import sys
 import time
 from pathlib import Path
 
-from . import calibration, costs, load, planning
+from . import calibration, costs, load, pages, planning
 from .report import Report
 from .trial import Trial
 from .waiting import Failure
@@ -25,7 +25,7 @@ AIMS = [
     planning.mixed,
     costs.leader,
 ]
-FURTHER = [load.churn, load.idle, load.crowd, calibration.calibrate, planning.small, load.oversized]
+FURTHER = [load.churn, load.idle, load.crowd, pages.pages, calibration.calibrate, planning.small, load.oversized]
 SCENARIOS = {scenario.__name__: scenario for scenario in AIMS + FURTHER}
 # These say nothing new about the baseline's nodes.
 NOT_FOR_BASELINE = [calibration.calibrate, load.oversized]
