@@ -280,7 +280,7 @@ const _: () = {
         }
         let _: fn(Part, f64, f64) -> PathStretch = PathStretch::new;
         let _: fn(String, Vec<LaneBar>) -> SlotLane = SlotLane::new;
-        let _ = LaneBar::default();
+        let _: fn() -> LaneBar = LaneBar::default;
         let _: [&str; 5] = [LEAD_IN_LABEL, PREPARING_MS, RETURNING_MS, FIXTURES_MS, FIXTURE_PREFIX];
         let _ = [
             Part::Collecting,

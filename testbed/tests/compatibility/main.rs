@@ -63,6 +63,7 @@ release!(release_d1965f2, "d1965f2");
 release!(release_b4aa6a8, "b4aa6a8");
 release!(release_32810c5, "32810c5");
 release!(release_v0_3_0, "v0.3.0");
+release!(release_v0_4_0, "v0.4.0");
 
 #[tokio::test]
 async fn the_rust_client_of_each_release_works() {

@@ -226,9 +226,9 @@ def record(cluster: Cluster, source: Path) -> dict[str, Any]:
 
 
 def hide_paths(folder: Path, programs: Path) -> None:
-    """The daemon's records of how it starts each node name where this machine keeps the programs."""
+    """The records of changes, and of how the daemon starts each node, name where this machine keeps the programs."""
     local = [str(programs.absolute()), ENVIRONMENT["LD_LIBRARY_PATH"]]
-    for file in folder.glob("recovery/starts/*"):
+    for file in [*folder.glob("recovery/starts/*"), *folder.glob("*/changes.json")]:
         file.write_text(re.sub("|".join(map(re.escape, filter(None, local))), "/nonexistent", file.read_text()))
 
 
