@@ -30,7 +30,8 @@ build_portable() { # PROFILE CARGO-ARGUMENTS...
 build_with_pgo() {
     local merger counts built
     merger=$(profile_merger) || fail "llvm-profdata is missing: rustup component add llvm-tools"
-    build_programs debug --bin=testbed
+    # With that variable, the debug programs would not find the library in this checkout.
+    (unset HOLDFAST_BUILD && build_programs debug --bin=testbed)
 
     # zig can't link the profiler's runtime.
     CARGO_ENCODED_RUSTFLAGS=$'-Cprofile-generate\x1f-Clinker=cc' build_portable dist --bin coordinator
