@@ -120,6 +120,8 @@ setup_prebuilt() {
 
     if [ -n "${DUCKDB_LIB_DIR:-}" ]; then
         local given=$DUCKDB_LIB_DIR/libduckdb.so
+        # pip and uv build in a folder of their own.
+        [[ $given == /* ]] || fail "DUCKDB_LIB_DIR must be an absolute path, not $DUCKDB_LIB_DIR"
         [ -f "$given" ] || fail "DUCKDB_LIB_DIR is $DUCKDB_LIB_DIR, but libduckdb.so is not there"
         [ "$(sha256_of "$given")" = "$duckdb_sha256_linux_x64" ] \
             || fail "$given is not DuckDB $duckdb_version with sha256 $duckdb_sha256_linux_x64. Unset DUCKDB_LIB_DIR to fetch that"
@@ -128,7 +130,7 @@ setup_prebuilt() {
 
     library_is_right || fetch_library || fail "could not fetch the prebuilt DuckDB $duckdb_version. Do one of these:
   - install npm, and let it reach a registry
-  - set DUCKDB_LIB_DIR to a folder with the libduckdb.so of the npm package @duckdb/node-bindings-linux-x64@$duckdb_package_version
+  - set DUCKDB_LIB_DIR to the absolute path of a folder with the libduckdb.so of the npm package @duckdb/node-bindings-linux-x64@$duckdb_package_version
   - $or_compile"
     rm -f .duckdb/bundled
 }

@@ -96,7 +96,7 @@ def prebuilt_library() -> Path:
     """Fetches DuckDB if necessary, and checks its checksum. Exits if there is none."""
     if subprocess.run(["bash", str(ROOT / "dev"), "setup", "--prebuilt"], check=False).returncode != 0:
         sys.exit("Holdfast was not built: see the message above.")
-    return ROOT / os.environ.get("DUCKDB_LIB_DIR", ".duckdb") / LIBRARY
+    return Path(os.environ.get("DUCKDB_LIB_DIR") or ROOT / ".duckdb", LIBRARY)
 
 
 def build_name() -> str:
@@ -109,12 +109,14 @@ def build_name() -> str:
     return f"{version()} ({commit})" if commit else version()
 
 
-def compile_programs(scratch: str) -> Path:
+def compile_programs(library: Path, scratch: str) -> Path:
     """Returns the folder with the programs. Exits if they don't compile."""
     packages = ["--package=coordinator", "--package=cli", "--package=monitor", "--package=recovery"]
     command = ["cargo", "build", "--locked", "--release", "--message-format=json-render-diagnostics", *packages]
-    # With HOLDFAST_BUILD, the programs don't look for DuckDB in this checkout, which the installer deletes.
-    variables = {"CARGO_TARGET_DIR": scratch, **os.environ, "HOLDFAST_BUILD": build_name()}
+    variables = {"CARGO_TARGET_DIR": scratch, **os.environ, "DUCKDB_LIB_DIR": str(library.parent)}
+    # With this, the programs don't look for DuckDB in this checkout, which the installer may delete.
+    variables["HOLDFAST_BUILD"] = build_name()
+
     built = subprocess.run(command, cwd=ROOT, env=variables, stdout=subprocess.PIPE, check=False)
     if built.returncode != 0:
         sys.exit("Holdfast was not built: cargo failed with the error above.")
@@ -124,7 +126,7 @@ def compile_programs(scratch: str) -> Path:
     return next(Path(message["executable"]).parent for message in messages if message.get("executable"))
 
 
-# The hooks of a build backend, as PEP 517 names them.
+# The hooks of a build backend, as PEP 517 and PEP 660 name them.
 
 
 def prepare_metadata_for_build_wheel(metadata_directory: str, config_settings: object = None) -> str:
@@ -139,10 +141,14 @@ def build_wheel(wheel_directory: str, config_settings: object = None, metadata_d
         sys.exit("Building Holdfast needs Rust, but cargo is not on PATH. Install Rust with rustup, or use a wheel.")
     library = prebuilt_library()
 
-    # uv keeps its checkouts, so the build's files must not stay in this one. /tmp may be too small for them.
+    # uv keeps its checkouts, so the build's files must not stay in this one.
     with tempfile.TemporaryDirectory(prefix="target-", dir=ROOT) as scratch:
-        programs = compile_programs(scratch)
+        programs = compile_programs(library, scratch)
         return pack(STACK, programs, library, "linux_x86_64", Path(wheel_directory)).name
+
+
+def build_editable(wheel_directory: str, config_settings: object = None, metadata_directory: object = None) -> str:
+    sys.exit("Holdfast's programs are compiled, so they can't be installed as editable. Leave out -e.")
 
 
 class UnsupportedOperation(Exception):
