@@ -27,7 +27,9 @@ fn known() -> BTreeSet<String> {
 
 /// The words of a text that begin like one of our metrics.
 fn named(text: &str) -> BTreeSet<String> {
-    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != ':')
+    text.split_whitespace()
+        .filter(|piece| !piece.ends_with(".whl"))
+        .flat_map(|piece| piece.split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != ':'))
         // A name that continues with a digit is a package's file.
         .filter(|word| {
             word.strip_prefix("holdfast_").is_some_and(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))
