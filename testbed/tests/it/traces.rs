@@ -719,13 +719,20 @@ async fn a_run_can_be_read(python: &Path, tests: usize, most_spans: usize) {
         let run = trace.0.values().find(|span| span["name"] == "run");
         let run = run.ok_or_else(|| format!("no span of the run: {}", trace.names()))?;
         assert_eq!(run["attributes"]["test.suite.run.status"], "failure");
-        match told == [2, 1, 1] {
-            true => Ok((trace.0.len(), trace.tree())),
+
+        let names = trace.0.values().filter_map(|span| span["name"].as_str());
+        let mut parts: Vec<&str> = names.filter(|name| name.starts_with("run.")).collect();
+        parts.sort_unstable();
+        assert!(parts.windows(2).all(|pair| pair[0] != pair[1]), "a part has several spans: {parts:?}");
+        let has_parts = ["run.collecting", "run.setup", "run.reruns"].iter().all(|part| parts.contains(part));
+
+        match told == [2, 1, 1] && has_parts {
+            true => Ok((trace.0.len() - parts.len(), trace.tree())),
             false => Err(format!("{told:?} in\n{}", trace.tree())),
         }
     };
     let (spans, tree) = traced.collector.until(&traced.http, "the spans of the run", look).await;
-    println!("{spans} spans of {tests} tests\n{tree}");
+    println!("{spans} spans of {tests} tests, and those of the parts\n{tree}");
     assert!(spans <= most_spans, "{spans} spans:\n{tree}");
     worker.kill9();
 }

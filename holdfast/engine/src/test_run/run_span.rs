@@ -1,7 +1,7 @@
 //! Traces a run as one OpenTelemetry span, if the environment names a collector.
 //!
 //! The spans of the batches are children of the run's span, which in turn is a child of the CI job's span. So are the
-//! stretches of the run's critical path.
+//! parts of the run's time.
 
 use api::timeline::RunTimeline;
 use client::Client;
@@ -45,7 +45,9 @@ impl RunSpan {
         }
     }
 
-    /// Adds a child span for each stretch of the critical path, such as `run.waiting`. The run must have ended.
+    /// Adds a child span for each part of the run's time, such as `run.waiting`. The run must have ended.
+    ///
+    /// The spans show the parts' totals, end to end. One for each stretch of the critical path would bury the batches.
     pub async fn add_timeline(&mut self, client: &Client, number: u64) {
         let Some(span) = &mut self.span else { return };
         span.end();
@@ -53,12 +55,14 @@ impl RunSpan {
         // The nodes may be out of reach, or of a release without timelines.
         let Ok(timeline) = client.with_deadline(FLUSH_LIMIT).get::<RunTimeline>(&path).await else { return };
 
-        let duration = |seconds: f64| Duration::try_from_secs_f64(seconds).unwrap_or_default();
-        for stretch in &timeline.path {
-            let name = format!("run.{}", stretch.part.as_str());
-            let age = self.began.elapsed().saturating_sub(duration(stretch.from));
+        let mut offset = Duration::ZERO;
+        for (part, seconds) in timeline.parts.iter().filter(|(_, seconds)| **seconds > 0.0) {
+            let name = format!("run.{}", part.as_str());
+            let duration = Duration::try_from_secs_f64(*seconds).unwrap_or_default();
+            let age = self.began.elapsed().saturating_sub(offset);
             let child = self.export.tracer().span_since(name, SpanKind::Internal, span.context().into(), age);
-            drop(child.map(|child| child.lasted(duration(stretch.seconds))));
+            drop(child.map(|child| child.lasted(duration)));
+            offset = offset.saturating_add(duration);
         }
         span.put("holdfast.run.summary", timeline.summary);
     }
