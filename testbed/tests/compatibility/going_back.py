@@ -252,7 +252,7 @@ def crash_and_return(cluster: Cluster) -> str:
 
     def open_crashes() -> list[str]:
         incidents = cluster.ask("monitor", "/api/incidents")["incidents"]
-        return [one["id"] for one in incidents if one["cause"] == "crashed" and not one["ended_at"]]
+        return [one["id"] for one in incidents if one["cause"] == "crashed" and not one.get("ended_at")]
 
     def audited_crashes() -> set[str]:
         audit = cluster.ask("recovery", "/api/audit?limit=1000")["records"]
