@@ -3,7 +3,7 @@
 use crate::operator::{Operator, calm_cluster};
 use serde_json::json;
 
-const BACKUP: &str = "coordinator backup --out backup-$(date -I).tar";
+const BACKUP: &str = "holdfast backup --out backup-$(date -I).tar";
 const STRICT: &str = "holdfast doctor --no-archive --require-protection";
 
 #[tokio::test]

@@ -797,7 +797,7 @@ causes! {
         title: "restore at risk",
         headline: "The last good backup is more than 26 hours old",
         meaning: "The last backup that was stored and verified is more than 26 hours old.",
-        instruction: "Take a backup with `coordinator backup --out backup-$(date -I).tar` on a machine that is logged in to this cluster. Then check the daily job; with the package, run `journalctl -u holdfast-backup` on the host that takes the backups. If you want no daily backup, add backup to `left_out` in every node's config.",
+        instruction: "Take a backup with `holdfast backup --out backup-$(date -I).tar` on a machine that is logged in to this cluster. Then check the daily job; with the package, run `journalctl -u holdfast-backup` on the host that takes the backups. If you want no daily backup, add backup to `left_out` in every node's config.",
         properties: [],
         explains: [],
     }

@@ -71,7 +71,7 @@ pub(crate) fn backup(site: &Site<'_>) -> Vec<Check> {
             Backup.check("", No, evidence).at(at).remedy(Cause::RestoreAtRisk.instruction())
         }
         _ => Backup.check("", NotSetUp, "no backup has been stored and verified").remedy(
-            "Run `coordinator backup --out backup-$(date -I).tar` every day. With the package, fill in /etc/holdfast/backup.env on one \
+            "Run `holdfast backup --out backup-$(date -I).tar` every day. With the package, fill in /etc/holdfast/backup.env on one \
              host and run `sudo systemctl enable --now holdfast-backup.timer`.",
         ),
     }]

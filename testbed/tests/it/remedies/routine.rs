@@ -11,7 +11,7 @@ async fn a_backup_is_made_and_counts_as_the_last_one() {
     submit(&cluster, "kept").await;
     let operator = Operator::of(&cluster);
     operator
-        .run(&runbook("HoldfastBackupTooOld", "coordinator backup"))
+        .run(&runbook("HoldfastBackupTooOld", "holdfast backup"))
         .await
         .exits(0)
         .says(&["verified: 1 tasks"]);
