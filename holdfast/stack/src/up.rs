@@ -133,8 +133,13 @@ fn register_or_warn(layout: &Layout) {
 
 /// A command for this stack that the user can paste.
 fn command_line(command: &str, layout: &Layout) -> String {
-    let started_as = std::env::args_os().next().unwrap_or_default();
+    // `uv run` and `uvx` set this variable. They find the program in a PATH that the user's shell does not have.
+    let started_as = match std::env::current_exe() {
+        Ok(path) if std::env::var_os("UV").is_some() => path.into_os_string(),
+        _ => std::env::args_os().next().unwrap_or_default(),
+    };
     let program = registry::quoted(&Path::new(&started_as).with_file_name("holdfast"));
+
     if layout.data == registry::default_data() {
         format!("{program} {command}")
     } else {

@@ -99,6 +99,27 @@ impl Drop for User {
     }
 }
 
+#[test]
+fn a_stack_that_uv_started_is_stopped_by_the_printed_command() {
+    let user = User::new();
+    let shell = |line: &str| {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", line]).env_clear().env("HOME", user.home.path());
+        process::run(
+            command.env("PROGRAMS", Binaries::find().unwrap().path("holdfast").unwrap().parent().unwrap()),
+        )
+    };
+
+    let up = format!(
+        r#"UV=uv PATH="$PROGRAMS" holdfast up --detach --nodes 1 --workers 0 --base-port {}"#,
+        user.base_port
+    );
+    let said = shell(&up).unwrap();
+    let advice = said.lines().find_map(|line| line.split_once("stop it with: ")).unwrap().1;
+
+    assert!(shell(advice).unwrap().contains("stopped node-1"));
+}
+
 #[tokio::test]
 async fn a_stack_is_found_repairs_a_crash_and_keeps_its_data_on_other_ports() {
     let user = User::new();
