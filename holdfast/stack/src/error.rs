@@ -36,7 +36,7 @@ pub enum Error {
     },
     /// A program is not built.
     #[error(
-        "program `{name}` is not in {folder}; install all four programs together (in a checkout: ./dev build), or name their folder in HOLDFAST_BIN_DIR"
+        "program `{name}` is not in {folder}; install all four programs together (the wheel holdfast_stack in place of holdfast_command, the Debian package, or in a checkout ./dev build), or name their folder in HOLDFAST_BIN_DIR"
     )]
     ProgramMissing {
         name: &'static str,
