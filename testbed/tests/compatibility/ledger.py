@@ -5,6 +5,9 @@ from typing import Any
 
 from cluster import NODES, Cluster
 
+# The monitor of 0.3.0 lists no more changes than this for an incident that it continues (docs/upgrade.md).
+CHANGES_IN_RELEASED_INCIDENT = 8
+
 
 class Ledger:
     """What the nodes, the monitor and the daemon have answered so far, and so must keep answering."""
@@ -40,11 +43,18 @@ class Ledger:
             found = self.cluster.ask("monitor", path)
             for key in ("id", "kind", "cause", "nodes", "ended_at"):
                 assert found[key] == record[key], (path, key, found[key], record[key])
-            assert len(found["timeline"]) >= len(record["timeline"]), (found["timeline"], record["timeline"])
+            assert steps_of(record) <= steps_of(found), (found["timeline"], record["timeline"])
+            changes_to_keep = min(len(record.get("changes", [])), CHANGES_IN_RELEASED_INCIDENT)
+            assert len(found.get("changes", [])) >= changes_to_keep, (found, record)
 
         audit = self.cluster.ask("recovery", "/api/audit?limit=1000")["records"]
         assert_agrees(audit[: len(self.audit)], self.audit, "audit")
         assert not any("damage" in record for record in audit)
+
+
+def steps_of(incident: Any) -> set[tuple[str, str]]:
+    """The times and kinds of an incident's timeline, without the changes that preceded it."""
+    return {(entry["at"], entry["kind"]) for entry in incident["timeline"] if entry["kind"] != "change"}
 
 
 def assert_agrees(found: Any, earlier: Any, where: str) -> None:
