@@ -30,12 +30,12 @@ bench() {
 
 # Says how long `up` will build. The processor times are those of a fast and a slow machine in docs/benchmarks.md.
 announce_build() { # PROFILE
-    local fast=8 slow=17 cores
+    local fast=6 slow=17 cores
     if [ -x "$(target_folder)/$1/recovery" ]; then
         say "building what has changed, which takes seconds if nothing has"
         return
     fi
-    [ "$1" = debug ] || { fast=18 && slow=40; }
+    [ "$1" = debug ] || { fast=20 && slow=60; }
     [ ! -f .duckdb/bundled ] || { fast=$((fast + 25)) && slow=$((slow + 50)); }
 
     # The longest chain of crates that wait for each other leaves further cores idle.
