@@ -220,6 +220,11 @@ impl<'a> Call<'a> {
             Err(failed) => return Err(failed),
         };
 
+        // Only a ticket from the leader has a term.
+        if let Some(Ticket { term: term @ 1.., .. }) = ticket {
+            self.client.shared.candidates.saw_term(term);
+        }
+
         let held = HeldTicket::new(ticket, asked_at);
         if uses_cache {
             *lock(&self.client.shared.ticket) = Some((held, to.address.clone()));
@@ -284,7 +289,7 @@ impl<'a> Call<'a> {
         if has_expired(failed) || is_unusable || self.key.is_some() {
             *lock(&shared.ticket) = None;
         }
-        shared.candidates.failed(from, is_unusable);
+        shared.candidates.failed(from, self.began, is_unusable);
         if let Some(leader) = temporary_refusal.and_then(|problem| problem.leader.as_deref()) {
             shared.candidates.prefer(Candidate::at(leader));
         }

@@ -7,7 +7,8 @@
 //! because a client behind a load balancer may not be able to reach the members at all.
 //!
 //! A failure makes a candidate *unusable*, unless it is a node's temporary refusal such as `no_leader`. The client then
-//! *avoids* the candidate for a while, which means that it does not prefer it even if it is the leader.
+//! *avoids* the candidate for a while, which means that it does not prefer it even if it is the leader. An election
+//! gives its winner another chance, because requests to any node may time out while there is no leader.
 
 use crate::{Client, connector, lock};
 use std::collections::HashMap;
@@ -83,6 +84,10 @@ struct Learned {
     failures: Vec<Failure>,
     /// The time of the first failure since a request was last served.
     failing_since: Option<Instant>,
+    /// The leader's Raft term in the last ticket.
+    term: Option<u64>,
+    /// When the client last saw that the term had changed.
+    election_seen_at: Option<Instant>,
 }
 
 /// One candidate's last failure.
@@ -91,6 +96,8 @@ struct Failure {
     /// The [`Candidate::name`] of the candidate.
     name: String,
     at: Instant,
+    /// When the call began in which the candidate failed.
+    call_began: Instant,
     /// Whether to avoid the candidate for [`AVOIDANCE`], as after a failed connection. False if a coordinator has
     /// refused the request but may serve it later.
     is_unusable: bool,
@@ -110,6 +117,13 @@ impl Learned {
     fn avoids(&self, candidate: &Candidate) -> bool {
         let failure = self.failure_index(candidate).map(|index| &self.failures[index]);
         failure.is_some_and(|failure| failure.is_unusable && failure.at.elapsed() < AVOIDANCE)
+    }
+
+    /// Whether the candidate's last failure is from a call that began before the client saw the last election. The
+    /// start of the call counts, because a call that has waited for the election may run out of time just after it.
+    fn failed_before_election(&self, candidate: &Candidate) -> bool {
+        let failure = self.failure_index(candidate).map(|index| &self.failures[index]);
+        failure.zip(self.election_seen_at).is_some_and(|(failure, seen_at)| failure.call_began < seen_at)
     }
 
     /// Whether the next attempt should go to a member, instead of a given address or a record.
@@ -187,6 +201,24 @@ impl Candidates {
         }
     }
 
+    /// Sends the next requests to the leader that has just served one, unless it was unusable a short while ago and
+    /// there has been no election since.
+    pub fn follow_leader(&self, leader: Candidate) {
+        let mut learned = lock(&self.learned);
+        if !learned.avoids(&leader) || learned.failed_before_election(&leader) {
+            learned.preferred = Some(leader);
+        }
+    }
+
+    /// Records the Raft term of a ticket from the leader.
+    pub fn saw_term(&self, term: u64) {
+        let mut learned = lock(&self.learned);
+        let earlier_term = learned.term.replace(term);
+        if earlier_term.is_some_and(|earlier| earlier != term) {
+            learned.election_seen_at = Some(Instant::now());
+        }
+    }
+
     /// Whether the candidate was unusable within the last [`AVOIDANCE`].
     pub fn avoids(&self, candidate: &Candidate) -> bool {
         lock(&self.learned).avoids(candidate)
@@ -200,15 +232,16 @@ impl Candidates {
     }
 
     /// Records a failure, so that the next attempt goes elsewhere. If `is_unusable` is true, the candidate is avoided
-    /// for [`AVOIDANCE`], even if it is the leader.
-    pub fn failed(&self, candidate: &Candidate, is_unusable: bool) {
+    /// for [`AVOIDANCE`].
+    pub fn failed(&self, candidate: &Candidate, call_began: Instant, is_unusable: bool) {
         let mut learned = lock(&self.learned);
         let name = candidate.name();
         let at = Instant::now();
         learned.preferred.take_if(|preferred| preferred.name() == name);
         learned.failing_since.get_or_insert(at);
         learned.failures.retain(|failure| failure.name != name && failure.at.elapsed() < FAILURE_MEMORY);
-        learned.failures.push(Failure { name, at, is_unusable, is_of_member: candidate.member_of.is_some() });
+        let is_of_member = candidate.member_of.is_some();
+        learned.failures.push(Failure { name, at, call_began, is_unusable, is_of_member });
     }
 
     /// Whether the next request should ask for the members.
@@ -292,9 +325,26 @@ mod tests {
     fn a_leader_that_could_not_be_reached_is_not_followed() {
         let candidates = Candidates::of_cluster(vec!["a:1".into(), "b:1".into()]);
         // Several calls were under way.
-        (0..2).for_each(|_| candidates.failed(&Candidate::at("a:1"), true));
+        (0..2).for_each(|_| candidates.failed(&Candidate::at("a:1"), Instant::now(), true));
+        // Neither the first term that the client sees nor its repetition is an election.
+        (0..2).for_each(|_| candidates.saw_term(5));
         for (leader, next) in [("a:1", "b:1"), ("c:1", "c:1")] {
-            candidates.prefer(Candidate::at(leader));
+            candidates.follow_leader(Candidate::at(leader));
+            assert_eq!(candidates.next(Instant::now(), true).address, next);
+        }
+    }
+
+    #[test]
+    fn the_winner_of_an_election_is_followed_until_a_later_call_fails_there() {
+        let candidates = Candidates::of_cluster(vec!["a:1".into(), "b:1".into()]);
+        let winner = Candidate::at("a:1");
+        let before_election = Instant::now() - Duration::from_secs(1);
+        candidates.saw_term(1);
+        candidates.saw_term(2);
+
+        for (call_began, next) in [(before_election, "a:1"), (Instant::now(), "b:1")] {
+            candidates.failed(&winner, call_began, true);
+            candidates.follow_leader(winner.clone());
             assert_eq!(candidates.next(Instant::now(), true).address, next);
         }
     }
@@ -308,7 +358,7 @@ mod tests {
             assert_eq!(candidates.next(began, false).address, "balancer:1");
             let next = candidates.next(began, true);
             assert_eq!(next.address, expected);
-            candidates.failed(&next, true);
+            candidates.failed(&next, began, true);
         }
     }
 }

@@ -125,7 +125,7 @@ impl Client {
         if response.status().is_success()
             && let Some(leader) = header(response, api::SERVED_BY)
         {
-            candidates.prefer(Candidate::at(leader));
+            candidates.follow_leader(Candidate::at(leader));
         }
     }
 

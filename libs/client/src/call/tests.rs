@@ -74,6 +74,23 @@ async fn a_change_passes_a_proxy_that_never_answers() {
 }
 
 #[tokio::test]
+async fn a_ticket_of_a_new_term_ends_the_avoidance_of_the_leader() {
+    for (term, is_followed) in [(1, false), (2, true)] {
+        let (leader, _) = server(ANY, plain(502), plain(502)).await;
+        let new_ticket = json!(Ticket { issuer: 1, term, clock_ms: 0, index: 1 });
+        let (follower, _) = server(ANY, (200, new_ticket.to_string()), plain(200)).await;
+        let client = Client::new([leader.clone(), follower]).unwrap();
+        let candidates = &client.shared.candidates;
+        candidates.saw_term(1);
+
+        client.post::<_, Value>(CANCEL, &(), Repeat::Never).await.unwrap();
+        candidates.follow_leader(Candidate::at(&leader));
+
+        assert_eq!(candidates.next(Instant::now(), true).address == leader, is_followed);
+    }
+}
+
+#[tokio::test]
 async fn the_copy_after_a_lost_answer_has_the_same_key_and_names_the_first_ticket() {
     let (lossy, first) = server(ANY, ticket(7), plain(504)).await;
     let (good, second) = server(ANY, ticket(9), plain(200)).await;
@@ -150,6 +167,6 @@ async fn every_record_of_a_name_is_tried() {
     let name = first.replace("127.0.0.1", "localhost");
     let client = Client::new([name.clone()]).unwrap();
     client.learn_records(&name, [first, second].map(|record| record.parse().unwrap()).into());
-    client.shared.candidates.failed(&Candidate::at(&name), true);
+    client.shared.candidates.failed(&Candidate::at(&name), Instant::now(), true);
     client.post::<_, Value>(CANCEL, &(), Repeat::Never).await.unwrap();
 }
