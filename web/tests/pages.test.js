@@ -82,17 +82,34 @@ const pages = () => ({
 });
 
 test("dragging across an incident's chart opens the report for that time", async () => {
+  const { incidents } = await cluster.json(`${cluster.url}/api/history/incidents`);
+  const incident = incidents.find(({ id }) => findingPath.endsWith(id));
+  const ended = Date.parse(incident.ended_at) / 1000;
+
+  // The axis ends with the last stored value, and grows while the page is open.
   const page = await openPage(browser, cluster.url + findingPath);
+  await page.waitForFunction((second) => document.querySelector(".charts")?.dataset.to >= second, {}, ended + 5);
+  await page.evaluate(() => {
+    const noteAxis = () => sessionStorage.setItem("axis", JSON.stringify(document.querySelector(".charts").dataset));
+    addEventListener("pointerup", noteAxis, { capture: true });
+  });
+
   const plot = await page.$(".plot");
   await plot.scrollIntoView();
   const { x, y, width } = await plot.boundingBox();
-  await page.mouse.move(x + width / 4, y + 20);
+  await page.mouse.move(x + width / 10, y + 20);
   await page.mouse.down();
   await page.mouse.move(x + width, y + 20);
   await Promise.all([page.waitForNavigation(), page.mouse.up()]);
+
+  const axis = JSON.parse(await page.evaluate(() => sessionStorage.getItem("axis")));
+  const dragged = { from: Number(axis.from) + (axis.to - axis.from) / 10, to: Number(axis.to) };
   const { pathname, searchParams } = new URL(page.url());
   assert.equal(pathname, "/report");
-  assert.ok(searchParams.get("to") - searchParams.get("from") > 5, page.url());
+  for (const [end, second] of Object.entries(dragged)) {
+    // The link has whole seconds, and the pointer whole pixels.
+    assert.ok(Math.abs(searchParams.get(end) - second) < 1.5, `${page.url()} should have ${end}=${second}`);
+  }
   assert.match(await page.$eval("#summary", (section) => section.textContent), /has crashed/);
   await page.close();
 });
