@@ -89,11 +89,15 @@ impl Team {
     /// Starts a worker, and waits until it has registered.
     fn add_worker(&mut self, name: &str, machine: Machine, options: &[&str]) {
         let home = self.path(name);
-        std::fs::create_dir_all(home.join("disk")).unwrap();
+        for folder in ["disk", "tmp"] {
+            std::fs::create_dir_all(home.join(folder)).unwrap();
+        }
         let max_namespaces = if machine == Machine::Container { "1" } else { "100" };
         let variables = [
             ("HOME", text_of(&home)),
             ("XDG_CACHE_HOME", text_of(&home.join("cache"))),
+            // In the shared /tmp, files that are named after uid 1000 may belong to a real user with that id.
+            ("TMPDIR", text_of(&home.join("tmp"))),
             ("DISK", text_of(&home.join("disk"))),
             ("DEVELOPERS_HOME", text_of(&self.path("home"))),
             ("MAX_NAMESPACES", max_namespaces.to_owned()),
