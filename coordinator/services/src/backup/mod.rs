@@ -123,9 +123,7 @@ pub enum BackupError {
     #[error("{path}: {source}; nothing was changed")]
     Database { path: std::path::PathBuf, source: Box<StoreError> },
     /// The history can't be exported from the node's database.
-    #[error(
-        "can't make a backup: {0}. Ask another node, or save the state alone with `coordinator backup --state-only`"
-    )]
+    #[error("can't make a backup: {0}. Ask another node, or add `--state-only` to save the state alone")]
     Export(Box<StoreError>),
     /// The database was replaced during the export, so the exported files may not belong together.
     #[error("can't make a backup: the database was rebuilt or failed while it was being read; try again")]
