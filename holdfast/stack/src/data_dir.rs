@@ -192,7 +192,7 @@ mod tests {
         record.monitor = ProcessRef::of("monitor", std::process::id());
         record.write().unwrap();
         let error = refuse_if_running(folder.path()).unwrap_err().to_string();
-        assert!(error.contains("stop it with: holdfast down"), "{error}");
+        assert!(error.contains(&format!("holdfast down --data {}", folder.path().display())), "{error}");
         std::fs::copy(Record::path(folder.path()), Record::path(copy.path())).unwrap();
         assert_eq!(Record::read(copy.path()).unwrap().unwrap().running(), []);
     }

@@ -76,8 +76,8 @@ pub enum Error {
     WontEnd { name: String, pid: u32 },
     /// A cluster runs from this folder already.
     #[error(
-        "a cluster is already running from {data} ({running}); stop it with: holdfast down --data {}",
-        crate::registry::quoted(data)
+        "a cluster is already running from {data} ({running}); stop it with: {}",
+        crate::registry::command_line("down", data)
     )]
     AlreadyRunning { data: PathBuf, running: String },
     /// The folder is not empty, and `holdfast up` did not create it.

@@ -85,3 +85,19 @@ pub(crate) fn remove(layout: &Layout) {
 pub fn quoted(path: &Path) -> String {
     program::shell_word(&path.to_string_lossy())
 }
+
+/// A command for the stack in `data` that the user can paste.
+pub(crate) fn command_line(command: &str, data: &Path) -> String {
+    // `uv run` and `uvx` set this variable. They find the program in a PATH that the user's shell does not have.
+    let started_as = match std::env::current_exe() {
+        Ok(path) if std::env::var_os("UV").is_some() => path.into_os_string(),
+        _ => std::env::args_os().next().unwrap_or_default(),
+    };
+    let program = quoted(&Path::new(&started_as).with_file_name("holdfast"));
+
+    if data == default_data() {
+        format!("{program} {command}")
+    } else {
+        format!("{program} {command} --data {}", quoted(data))
+    }
+}

@@ -14,6 +14,7 @@ use crate::observability::{self, Tools};
 use crate::process::{ChildProcess, Lifetime, ProcessRef, listener_on};
 use crate::prometheus::Prometheus;
 use crate::record::Record;
+use crate::registry::command_line;
 use crate::{Error, data_dir, down, drill, registry, wait};
 use api::protection::{Answer, Safeguard};
 use api::upgrade::Upgrade;
@@ -73,7 +74,10 @@ pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
         return Err(Error::Setting(format!("--workers {}: at most {MAX_WORKERS}", options.workers)));
     }
     if missing_parts::start(&options, binaries).await? {
-        say!("the rest was running already; stop it all with: {}", command_line("down", &options.layout));
+        say!(
+            "the rest was running already; stop it all with: {}",
+            command_line("down", &options.layout.data)
+        );
         return Ok(());
     }
 
@@ -102,12 +106,12 @@ pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
     };
 
     if options.recovery && !options.drill {
-        say!("see it repair itself: {}", command_line("drill crash", layout));
+        say!("see it repair itself: {}", command_line("drill crash", &layout.data));
     }
     if options.detach {
         running.record.supervisor = None;
         running.record.write()?;
-        say!("running; stop it with: {}", command_line("down", layout));
+        say!("running; stop it with: {}", command_line("down", &layout.data));
         return drill_outcome;
     }
     if let Err(error) = &drill_outcome {
@@ -128,22 +132,6 @@ fn register_or_warn(layout: &Layout) {
         say!(
             "warning: other commands will need --data or --coordinators to find this stack ({why}); set XDG_STATE_HOME to a folder that you can write to"
         );
-    }
-}
-
-/// A command for this stack that the user can paste.
-fn command_line(command: &str, layout: &Layout) -> String {
-    // `uv run` and `uvx` set this variable. They find the program in a PATH that the user's shell does not have.
-    let started_as = match std::env::current_exe() {
-        Ok(path) if std::env::var_os("UV").is_some() => path.into_os_string(),
-        _ => std::env::args_os().next().unwrap_or_default(),
-    };
-    let program = registry::quoted(&Path::new(&started_as).with_file_name("holdfast"));
-
-    if layout.data == registry::default_data() {
-        format!("{program} {command}")
-    } else {
-        format!("{program} {command} --data {}", registry::quoted(&layout.data))
     }
 }
 
@@ -551,7 +539,10 @@ async fn await_alert_path(layout: &Layout, http: &reqwest::Client) {
     });
 
     if let Err(error) = awaited.await {
-        say!("warning: {error}; to find the broken link: {}", command_line("drill alertmanager", layout));
+        say!(
+            "warning: {error}; to find the broken link: {}",
+            command_line("drill alertmanager", &layout.data)
+        );
     }
 }
 
