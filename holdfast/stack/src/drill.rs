@@ -22,7 +22,7 @@ use jiff::Timestamp;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use triage::evidence::daemon_api::{AuditRecord, DaemonHealth, Plan, Plans};
 use triage::evidence::storage;
@@ -290,7 +290,19 @@ fn suitable_stack(data: &Path, fault: Fault) -> Result<Record, Error> {
             "this drill needs a healthy majority to repair from; start a stack with --nodes 3".into(),
         ));
     }
+    if let Some(program) = record.running_coordinators().iter().find_map(deleted_program) {
+        return Err(Error::Setting(format!(
+            "{} has been deleted, so the recovery daemon could not start a node again; put it back, or stop the stack and start it again with --keep",
+            program.display()
+        )));
+    }
     Ok(record)
+}
+
+/// The path by which the process was started, if no program is there any more.
+fn deleted_program(process: &ProcessRef) -> Option<PathBuf> {
+    let program = PathBuf::from(process.command().first()?);
+    (program.is_absolute() && program.try_exists().is_ok_and(|exists| !exists)).then_some(program)
 }
 
 impl Drill<'_> {
