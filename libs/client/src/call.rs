@@ -289,7 +289,10 @@ impl<'a> Call<'a> {
         if has_expired(failed) || is_unusable || self.key.is_some() {
             *lock(&shared.ticket) = None;
         }
-        shared.candidates.failed(from, self.began, is_unusable);
+
+        // A call that reaches its deadline may have spent the time on an election, and have left too little for the winner.
+        let caused_since = if self.time_left().is_zero() { self.began } else { Instant::now() };
+        shared.candidates.failed(from, caused_since, is_unusable);
         if let Some(leader) = temporary_refusal.and_then(|problem| problem.leader.as_deref()) {
             shared.candidates.prefer(Candidate::at(leader));
         }

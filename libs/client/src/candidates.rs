@@ -96,8 +96,8 @@ struct Failure {
     /// The [`Candidate::name`] of the candidate.
     name: String,
     at: Instant,
-    /// When the call began in which the candidate failed.
-    call_began: Instant,
+    /// The earliest time at which the failure may have been caused.
+    caused_since: Instant,
     /// Whether to avoid the candidate for [`AVOIDANCE`], as after a failed connection. False if a coordinator has
     /// refused the request but may serve it later.
     is_unusable: bool,
@@ -119,11 +119,10 @@ impl Learned {
         failure.is_some_and(|failure| failure.is_unusable && failure.at.elapsed() < AVOIDANCE)
     }
 
-    /// Whether the candidate's last failure is from a call that began before the client saw the last election. The
-    /// start of the call counts, because a call that has waited for the election may run out of time just after it.
+    /// Whether the candidate's last failure may have been caused before the client saw the last election.
     fn failed_before_election(&self, candidate: &Candidate) -> bool {
         let failure = self.failure_index(candidate).map(|index| &self.failures[index]);
-        failure.zip(self.election_seen_at).is_some_and(|(failure, seen_at)| failure.call_began < seen_at)
+        failure.zip(self.election_seen_at).is_some_and(|(failure, seen_at)| failure.caused_since < seen_at)
     }
 
     /// Whether the next attempt should go to a member, instead of a given address or a record.
@@ -233,7 +232,7 @@ impl Candidates {
 
     /// Records a failure, so that the next attempt goes elsewhere. If `is_unusable` is true, the candidate is avoided
     /// for [`AVOIDANCE`].
-    pub fn failed(&self, candidate: &Candidate, call_began: Instant, is_unusable: bool) {
+    pub fn failed(&self, candidate: &Candidate, caused_since: Instant, is_unusable: bool) {
         let mut learned = lock(&self.learned);
         let name = candidate.name();
         let at = Instant::now();
@@ -241,7 +240,7 @@ impl Candidates {
         learned.failing_since.get_or_insert(at);
         learned.failures.retain(|failure| failure.name != name && failure.at.elapsed() < FAILURE_MEMORY);
         let is_of_member = candidate.member_of.is_some();
-        learned.failures.push(Failure { name, at, call_began, is_unusable, is_of_member });
+        learned.failures.push(Failure { name, at, caused_since, is_unusable, is_of_member });
     }
 
     /// Whether the next request should ask for the members.
@@ -335,15 +334,15 @@ mod tests {
     }
 
     #[test]
-    fn the_winner_of_an_election_is_followed_until_a_later_call_fails_there() {
+    fn the_winner_of_an_election_is_followed_until_it_fails_again() {
         let candidates = Candidates::of_cluster(vec!["a:1".into(), "b:1".into()]);
         let winner = Candidate::at("a:1");
         let before_election = Instant::now() - Duration::from_secs(1);
         candidates.saw_term(1);
         candidates.saw_term(2);
 
-        for (call_began, next) in [(before_election, "a:1"), (Instant::now(), "b:1")] {
-            candidates.failed(&winner, call_began, true);
+        for (caused_since, next) in [(before_election, "a:1"), (Instant::now(), "b:1")] {
+            candidates.failed(&winner, caused_since, true);
             candidates.follow_leader(winner.clone());
             assert_eq!(candidates.next(Instant::now(), true).address, next);
         }

@@ -112,7 +112,7 @@ impl Client {
                 },
                 Err(Failure::NoAnswer(why)) => {
                     let is_unusable = true;
-                    self.shared.candidates.failed(&node, started, is_unusable);
+                    self.shared.candidates.failed(&node, Instant::now(), is_unusable);
                     let out_of_time = false;
                     failures.note(&node.address, &why, out_of_time);
 
