@@ -290,19 +290,22 @@ fn suitable_stack(data: &Path, fault: Fault) -> Result<Record, Error> {
             "this drill needs a healthy majority to repair from; start a stack with --nodes 3".into(),
         ));
     }
-    if let Some(program) = record.running_coordinators().iter().find_map(deleted_program) {
+    if let Some(program) = deleted_program(&record.layout) {
         return Err(Error::Setting(format!(
-            "{} has been deleted, so the recovery daemon could not start a node again; put it back, or stop the stack and start it again with --keep",
+            "{} has been deleted, so the recovery daemon could not start a node again; put it back, or stop the stack and start it again",
             program.display()
         )));
     }
     Ok(record)
 }
 
-/// The path by which the process was started, if no program is there any more.
-fn deleted_program(process: &ProcessRef) -> Option<PathBuf> {
-    let program = PathBuf::from(process.command().first()?);
-    (program.is_absolute() && program.try_exists().is_ok_and(|exists| !exists)).then_some(program)
+/// A program with which the recovery daemon would start a node, and which does not exist any more.
+fn deleted_program(layout: &Layout) -> Option<PathBuf> {
+    let config: Value = serde_json::from_slice(&std::fs::read(layout.recovery_config()).ok()?).ok()?;
+    let nodes = config["nodes"].as_array()?;
+    let mut programs =
+        nodes.iter().filter_map(|node| node["actuator"]["command"][0].as_str()).map(PathBuf::from);
+    programs.find(|program| program.is_absolute() && program.try_exists().is_ok_and(|exists| !exists))
 }
 
 impl Drill<'_> {

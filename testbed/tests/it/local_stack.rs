@@ -54,7 +54,7 @@ async fn up_starts_the_missing_parts_and_the_first_up_still_stops_everything() {
 
 #[tokio::test]
 async fn a_drill_kills_no_node_once_the_program_is_deleted() {
-    let whole = FullProduct::start(1, &[]).await.unwrap();
+    let whole = FullProduct::start(3, &[]).await.unwrap();
     let data = whole.layout().data.to_str().unwrap();
     let programs = tempfile::tempdir().unwrap();
     for name in ["coordinator", "holdfast", "monitor", "recovery"] {
@@ -62,17 +62,17 @@ async fn a_drill_kills_no_node_once_the_program_is_deleted() {
         std::os::unix::fs::symlink(real, programs.path().join(name)).unwrap();
     }
 
-    // The node starts again from that folder, which then goes away as uv's cache does.
+    // The daemon starts again from that folder, which then goes away as uv's cache does.
     end(&[whole.record().unwrap().recovery.unwrap()], LIMIT).unwrap();
-    end(&[whole.coordinator("node-1").unwrap()], LIMIT).unwrap();
     let up = holdfast(&["up", "--data", data]).env("HOLDFAST_BIN_DIR", programs.path()).output().unwrap();
     assert!(up.status.success(), "{up:?}");
-    let node = whole.coordinator("node-1").unwrap();
+    let running = whole.record().unwrap().running();
     drop(programs);
 
     let drill = holdfast(&["drill", "crash", "--data", data]).output().unwrap();
     assert!(String::from_utf8_lossy(&drill.stderr).contains("coordinator has been deleted"), "{drill:?}");
-    assert!(node.is_alive() && !drill.status.success());
+    assert!(!drill.status.success());
+    assert_eq!(whole.record().unwrap().running(), running);
 }
 
 #[tokio::test]
