@@ -61,6 +61,8 @@ test("a change moves neither focus nor what was opened", async () => {
 
 test("only a change of the verdict is read aloud", async () => {
   const page = await openPage(browser, `${stage.url}/`);
+  // The scene's last event is a change of the leader.
+  await page.waitForFunction(() => document.querySelector("#verdict").textContent.includes("leader node-1"));
   const regions = await page.$$eval("[role=status], [role=alert], [aria-live]", (all) => all.map((e) => e.id));
   assert.deepEqual(regions, ["verdict", "chart-reading"]);
   await page.evaluate((ids) => {

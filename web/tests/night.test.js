@@ -86,6 +86,7 @@ test("every incident is there once, with the seconds that a client lost", { skip
   await sleep(3);
   ["recovery", "monitor"].forEach((name) => site.start(name));
   await sleep(5);
+  await site.healthy();
 
   await look("morning", "/");
   assert.deepEqual((await page.$$eval("#day th a", (links) => links.map((link) => link.textContent))).sort(), [...expected.keys()].sort());
