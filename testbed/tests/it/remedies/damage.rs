@@ -51,7 +51,7 @@ async fn a_lost_log_whose_vote_is_needed_is_saved_and_doctor_names_the_node_to_s
     operator.run(r#"rm -r "$DATA_DIR/raft""#).await.exits(0);
     operator.sees(&runbook("HoldfastLogCorruption", "holdfast doctor"), &["Then bring node-3 back"]).await;
     shows(&cluster, 0, "/api/tasks/kept", "/task_id", "kept").await;
-    let backup = runbook("HoldfastLogCorruption", "holdfast backup");
+    let backup = runbook("HoldfastLogCorruption", "coordinator backup");
     operator.follows("data_removed", &backup).await.exits(0).says(&["verified: 1 tasks"]);
     cluster.start_node(2).unwrap();
     submit(&cluster, "after").await;
