@@ -49,7 +49,8 @@ before(async () => {
   // Nothing here has a login, so a local user may act.
   await follow(page, "#findings a[href^='/actions/resume']");
   await follow(page, "#confirm");
-  await page.waitForFunction(() => /Serving\s+3 of 3 healthy/.test(document.querySelector("#verdict").textContent));
+  // The task that no worker fits may have opened an incident by now, which the headline then mentions.
+  await page.waitForFunction(() => /Serving.*3 of 3 healthy/s.test(document.querySelector("#verdict").textContent));
   await page.goto(`${cluster.url}/anomalies`);
   await page.waitForFunction(() => document.querySelector("#incidents").textContent.includes("repaired"));
   assert.deepEqual(page.faults, []);
