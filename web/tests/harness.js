@@ -182,6 +182,8 @@ export const openPage = async (browser, url, { viewport = WIDE, scheme = "light"
   ]);
   await page.setJavaScriptEnabled(scripts);
   await page.goto(url, { waitUntil: "load" });
+  // Without scripts a page reloads itself every few seconds, which would replace it under the test's hands.
+  if (!scripts) await page.evaluate(() => globalThis.stop());
   return page;
 };
 
