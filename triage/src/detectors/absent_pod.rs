@@ -8,7 +8,7 @@ use crate::detectors::finding::Severity;
 use crate::diagnosis::pods::describe;
 use crate::evidence::cluster_view::{ClusterView, NodeView, SPREAD_SECONDS};
 use crate::evidence::report::seconds_between;
-use api::pod::PodState;
+use api::pod::{Pod, PodState};
 use std::time::Duration;
 
 /// How long an observer may take to learn from the daemon what has become of a stopped node's pod.
@@ -46,6 +46,9 @@ pub(super) fn explains(finding: &Finding, now: &ClusterView) -> bool {
 fn is_transient(finding: &Finding, now: &ClusterView) -> bool {
     let is_in_transit = |name: &String| {
         let (Some(node), Some(pod)) = (now.node(name), now.pod(name)) else { return false };
+        if finding.cause == Cause::Names {
+            return may_be_missing_from_dns(pod);
+        }
         if pod.state != PodState::Running || node.report.is_some() {
             return false;
         }
@@ -59,14 +62,18 @@ fn is_transient(finding: &Finding, now: &ClusterView) -> bool {
                 let is_alone = now.reporting().next().is_none();
                 is_alone && node.last_report_at.is_some_and(|at| seconds_since(at) < SURVEY_SECONDS)
             }
-            // After an outage, no peer shows that the pod is new. Kubernetes does.
-            Cause::Names => {
-                let running_seconds = pod.state_ms as f64 / 1e3;
-                let was_reached = node.last_report_at.is_some_and(|at| seconds_since(at) < running_seconds);
-                !was_reached && running_seconds < SPREAD_SECONDS
-            }
             _ => false,
         }
     };
     !finding.nodes.is_empty() && finding.nodes.iter().all(is_in_transit)
+}
+
+/// Whether DNS caches may still hold that the pod's name does not exist. They expire one by one, so a name that has
+/// resolved once can fail again.
+fn may_be_missing_from_dns(pod: &Pod) -> bool {
+    // In the other states the pod has no node that runs, or has got one since the daemon last looked.
+    let may_have_run_all_along =
+        matches!(pod.state, PodState::Running | PodState::Exited | PodState::MachineDown | PodState::Other);
+    let state_seconds = pod.state_ms as f64 / 1e3;
+    !may_have_run_all_along || state_seconds < SPREAD_SECONDS
 }

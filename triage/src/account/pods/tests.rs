@@ -151,6 +151,30 @@ fn names_are_not_blamed_while_the_silent_pods_are_new() {
 }
 
 #[test]
+fn names_are_not_blamed_while_a_pod_returns_sooner_than_the_daemon_and_dns_learn_of_it() {
+    let blames_names = |state: &str, state_ms: u64| {
+        let mut facts = DaemonFacts::default();
+        facts.pods = vec![pod(3, &json!({"state": state, "state_ms": state_ms}))];
+        let mut observer = Observer::new(Default::default(), 1.0);
+        observer.observe_reports(&Answers::healthy(3, 1, 7, 0.0).0, reports::after(0.0));
+
+        (1..=6).map(f64::from).any(|second| {
+            // The observer has reached node-3 a moment ago, and its peers hear it.
+            let mut answers = Answers::healthy(3, 1, 7, second);
+            answers.fail(3, ScrapeFailure::Unreachable { why: "no such name".into(), is_unresolved: true });
+            let daemons = vec![HeardDaemon::new("d1".into(), 0, facts.clone())];
+            let input = Input { at: reports::after(second), reports: answers.0, daemons, ..Input::default() };
+            observer.observe(&input).findings.iter().any(|finding| finding.cause == Cause::Names)
+        })
+    };
+
+    for (state, state_ms) in [("scaled_down", 3_600_000), ("starting", 90_000), ("running", 10_000)] {
+        assert!(!blames_names(state, state_ms), "{state}");
+    }
+    assert!(blames_names("running", 60_000) && blames_names("machine_down", 60_000));
+}
+
+#[test]
 fn nodes_that_all_fall_silent_have_crashed_only_once_kubernetes_could_tell_otherwise() {
     let blames_crash = |state: &str, seconds: u32| {
         let mut facts = DaemonFacts::default();
