@@ -71,9 +71,12 @@ fn is_transient(finding: &Finding, now: &ClusterView) -> bool {
 /// Whether DNS caches may still hold that the pod's name does not exist. They expire one by one, so a name that has
 /// resolved once can fail again.
 fn may_be_missing_from_dns(pod: &Pod) -> bool {
-    // In the other states the pod has no node that runs, or has got one since the daemon last looked.
-    let may_have_run_all_along =
-        matches!(pod.state, PodState::Running | PodState::Exited | PodState::MachineDown | PodState::Other);
+    use PodState::*;
+
+    // No container runs in these states, so a node that is alive has started since the daemon last looked. Other states
+    // may be a sidecar's, and may last while the node runs.
+    let had_no_container =
+        matches!(pod.state, ScaledDown | Missing | Refused | Unschedulable | VolumeUnavailable);
     let state_seconds = pod.state_ms as f64 / 1e3;
-    !may_have_run_all_along || state_seconds < SPREAD_SECONDS
+    had_no_container || state_seconds < SPREAD_SECONDS
 }

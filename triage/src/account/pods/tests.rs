@@ -168,10 +168,12 @@ fn names_are_not_blamed_while_a_pod_returns_sooner_than_the_daemon_and_dns_learn
         })
     };
 
-    for (state, state_ms) in [("scaled_down", 3_600_000), ("starting", 90_000), ("running", 10_000)] {
+    for (state, state_ms) in [("scaled_down", 3_600_000), ("starting", 1_000), ("running", 10_000)] {
         assert!(!blames_names(state, state_ms), "{state}");
     }
-    assert!(blames_names("running", 60_000) && blames_names("machine_down", 60_000));
+    for state in ["running", "failing", "terminating", "machine_down"] {
+        assert!(blames_names(state, 60_000), "{state}");
+    }
 }
 
 #[test]
