@@ -292,7 +292,7 @@ fn suitable_stack(data: &Path, fault: Fault) -> Result<Record, Error> {
     }
     if let Some(program) = deleted_program(&record.layout) {
         return Err(Error::Setting(format!(
-            "{} has been deleted, so the recovery daemon could not start a node again; put it back, or stop the stack and start it again",
+            "{} has been deleted, so the recovery daemon could not start a node again; install or build it there again",
             program.display()
         )));
     }
