@@ -261,6 +261,24 @@ fn an_election_is_an_outage_only_once_it_outlasts_the_patience_of_the_nodes() {
 }
 
 #[test]
+fn a_leader_that_is_deposed_before_its_first_commit_prolongs_no_brief_election() {
+    let stuck = |a: &mut Answers| (1..=3).for_each(|n| a.report(n).status.commit_index = 1);
+    let electing = |a: &mut Answers| {
+        stuck(a);
+        for n in 1..=3 {
+            let status = &mut a.report(n).status;
+            (status.role, status.current_leader) = (api::cluster::Role::Candidate, None);
+        }
+    };
+    let mut scene = Scene::new(3);
+    scene.calm(2).round(electing);
+
+    scene.term += 1;
+    assert!(scene.round(stuck).0.service.state.accepts_tasks());
+    assert!(scene.round(electing).0.service.is_out());
+}
+
+#[test]
 fn a_brief_election_beside_a_second_cluster_is_no_outage() {
     let split = |a: &mut Answers| {
         let status = &mut a.report(3).status;

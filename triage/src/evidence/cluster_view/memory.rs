@@ -207,6 +207,9 @@ impl Memory {
     pub fn record_round(&mut self, view: &ClusterView) {
         self.nodes.retain(|address, _| is_asked(address, view));
         self.began_at.get_or_insert(view.at);
+        if view.acting_leader().is_some_and(|(_, leader)| !self.is_new_and_uncommitted(view, leader)) {
+            self.majority_led_at = Some(view.at);
+        }
 
         self.omissions.clone_from(&view.omissions);
         self.empty_starts = self.empty_starts.after(view);
@@ -226,9 +229,6 @@ impl Memory {
         self.non_members.clone_from(&view.non_members);
         self.had_reports = view.reporting().next().is_some();
 
-        if view.acting_leader().is_some() {
-            self.majority_led_at = Some(view.at);
-        }
         if let Some(leader) = &view.leader {
             self.led_at = Some(view.at);
             let reign = (view.cluster_ids.first().cloned(), leader.clone(), view.highest_term);
@@ -240,6 +240,14 @@ impl Memory {
         for node in &view.nodes {
             self.record_node(node);
         }
+    }
+
+    /// Whether `leader` was elected since the last known reign, and has yet to commit. On slow links it may be deposed
+    /// first, so it does not show that the election is over.
+    fn is_new_and_uncommitted(&self, view: &ClusterView, leader: &Report) -> bool {
+        let is_new = self.last_reign.as_ref().is_some_and(|((_, _, term), _)| *term < view.highest_term);
+        let has_entries_to_commit = leader.status.commit_index < leader.status.last_log_index;
+        is_new && has_entries_to_commit && view.highest_commit <= self.highest_commit
     }
 
     /// Records which node and which process were last seen at this address.
