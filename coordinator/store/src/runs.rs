@@ -176,7 +176,7 @@ impl Store {
 
     /// Runs as they were recorded last, the newest first, without their origins.
     ///
-    /// The page has a `next` only if a search has stopped at [`SEARCHED_RUNS`], before the page was full.
+    /// The page has a `next` only if a search has stopped at `SEARCHED_RUNS`, before the page was full.
     pub fn runs(&self, filter: &RunFilter) -> Result<RunPage, StoreError> {
         // The name is searched inside the run's JSON record, so it must be escaped as it is there.
         let json_escaped = |text: &String| {

@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// How long the node may take to send its report.
 const REPORT_LIMIT: Duration = Duration::from_secs(5);
 
-/// Fetches the node's report, within [`REPORT_LIMIT`].
+/// Fetches the node's report, within `REPORT_LIMIT`.
 pub async fn report(node: &Client) -> Result<Report, ClientError> {
     let (report, _) = report_and_facts(&node.with_deadline(REPORT_LIMIT)).await?;
     Ok(report)

@@ -83,14 +83,14 @@ pub fn now() -> Option<Absence> {
     (!is_configured() && look() == Sign::Nothing).then(absence)
 }
 
-/// Says why there is no cluster, unless one appears within [`GRACE`]. Only the first call waits.
+/// Says why there is no cluster, unless one appears within `GRACE`. Only the first call waits.
 pub fn after_grace() -> Option<Absence> {
     static IS_ABSENT: LazyLock<bool> = LazyLock::new(|| !is_configured() && stays_absent(look, GRACE));
 
     IS_ABSENT.then(absence)
 }
 
-/// Fails if there is no cluster, and none appears within [`GRACE`].
+/// Fails if there is no cluster, and none appears within `GRACE`.
 pub fn require_cluster() -> Result<(), CliError> {
     after_grace().map_or(Ok(()), |absence| Err(absence.into()))
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: what a user copies still works. A word is never split, even if it is wider than the terminal, and a command
 //! is broken only where a shell allows it, with a backslash. A *command* is text in backticks, or the rest of a line that
-//! begins with one of [`PROGRAMS`], or has one after a colon.
+//! begins with one of `PROGRAMS`, or has one after a colon.
 
 use api::name::without_escapes;
 use std::io::IsTerminal;

@@ -1,7 +1,7 @@
 //! IO. Follows the alert of `holdfast drill alertmanager` from Prometheus to this daemon's webhook.
 //!
 //! While a repair waits for the alert ([`crate::decide::deferral`]), the daemon keeps asking its Alertmanagers what they
-//! know of it. [`links`] turns that evidence into one check for each link of the path, and the nodes relay the checks to
+//! know of it. `links` turns that evidence into one check for each link of the path, and the nodes relay the checks to
 //! the command.
 //!
 //! Invariant: no repair waits for a request to Alertmanager. The loop only reads whether the alert has arrived.

@@ -1,9 +1,9 @@
 //! `holdfast test`: runs a project's test suite on the workers, with the user's own runner.
 //!
-//! The runner lists the tests on this machine, and the [`planner`] splits them into batches. Each batch is one task, which
+//! The runner lists the tests on this machine, and the `planner` splits them into batches. Each batch is one task, which
 //! runs in a process of the runner on a worker. A test that got no *verdict* (no result), because its runner or its
-//! worker died, runs again ([`unfinished_batches`]). If at most 20 tests failed, each is rerun with the other tests of
-//! its process ([`processes`]). A test that passes then is flaky, and does not fail the run.
+//! worker died, runs again (`unfinished_batches`). If at most 20 tests failed, each is rerun with the other tests of
+//! its process (`processes`). A test that passes then is flaky, and does not fail the run.
 //!
 //! The *listing* is the runner's list of tests. The [`Supply`] sends the project's files to the workers that lack them.
 //!

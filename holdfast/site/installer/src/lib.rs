@@ -5,8 +5,8 @@
 //! all the files of one host. Each change of the folder begins a new *revision*. Every host records its revision, and
 //! so can refuse a stale copy of the folder.
 //!
-//! [`apply`] runs on the operator's machine. Through [`ssh`], it runs [`install`] on each host, which inspects and
-//! changes the host through [`system`].
+//! `apply` runs on the operator's machine. Through `ssh`, it runs `install` on each host, which inspects and
+//! changes the host through `system`.
 
 mod apply;
 mod check;
