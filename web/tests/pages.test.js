@@ -83,9 +83,11 @@ const pages = () => ({
 });
 
 test("dragging across an incident's chart opens the report for that time", async () => {
-  const { incidents } = await cluster.json(`${cluster.url}/api/history/incidents`);
-  const incident = incidents.find(({ id }) => findingPath.endsWith(id));
-  const ended = Date.parse(incident.ended_at) / 1000;
+  const endedAt = await waitFor("the incident's end to be recorded", async () => {
+    const { incidents } = await cluster.json(`${cluster.url}/api/history/incidents`);
+    return incidents.find(({ id }) => findingPath.endsWith(id))?.ended_at;
+  });
+  const ended = Date.parse(endedAt) / 1000;
 
   // The axis ends with the last stored value, and grows while the page is open.
   const page = await openPage(browser, cluster.url + findingPath);
