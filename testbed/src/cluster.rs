@@ -327,7 +327,12 @@ impl Cluster {
             &log,
             Lifetime::WithParent,
         )?);
-        let (client, wanted) = (self.client()?, self.workers.len());
+        self.wait_for_workers(self.workers.len()).await
+    }
+
+    /// Waits until at least `wanted` workers have registered.
+    pub async fn wait_for_workers(&self, wanted: usize) -> Result<(), Error> {
+        let client = self.client()?;
         wait::until("the worker to register", READY_LIMIT, || async {
             let seen: api::worker::WorkerList =
                 client.get("/api/workers").await.map_err(|e| e.to_string())?;

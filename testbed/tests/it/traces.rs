@@ -693,6 +693,8 @@ async fn a_run_can_be_read(python: &Path, tests: usize, most_spans: usize) {
     let addresses = traced.cluster.addresses().join(",");
     let worker = ["worker", "--id", "w-1", "--coordinators", &addresses, "--slots", "2"].map(str::to_owned);
     let mut worker = beside(&traced, "submit", &worker, &[]);
+    // A run that finds no worker plans for many slots, and each of those batches has its own spans.
+    traced.cluster.wait_for_workers(1).await.unwrap();
     let trace = "c".repeat(32);
     let path = format!("{}:{}", pytest.display(), std::env::var("PATH").unwrap_or_default());
     let ran = tokio::process::Command::new(Binaries::find().unwrap().path("holdfast").unwrap())
