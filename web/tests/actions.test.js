@@ -62,7 +62,7 @@ test("an operator pauses repairs, and a foreign page can't use that login", asyn
   const foreign = createServer((_, answer) => answer.end(form));
   await new Promise((done) => foreign.listen(0, "127.0.0.1", done));
   await page.goto(`http://127.0.0.1:${foreign.address().port}/`);
-  const [answer] = await follow(page, "button");
+  const answer = await follow(page, "button");
   foreign.close();
   assert.deepEqual([answer.status(), await isPaused()], [403, true]);
   await act("resume");

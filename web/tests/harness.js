@@ -166,6 +166,11 @@ export const startBrowser = ({ args = [], ...options } = {}) =>
 export const WIDE = { width: 1440, height: 900 };
 export const NARROW = { width: 390, height: 844, isMobile: true, hasTouch: true };
 
+/** Without scripts a page reloads itself every few seconds, which would replace it under the test's hands. */
+export const stopRefresh = async (page) => {
+  if (!page.isJavaScriptEnabled()) await page.evaluate(() => globalThis.stop());
+};
+
 /** A page that remembers every error; `path` is opened in it. */
 export const openPage = async (browser, url, { viewport = WIDE, scheme = "light", scripts = true } = {}) => {
   const page = await browser.newPage();
@@ -182,8 +187,7 @@ export const openPage = async (browser, url, { viewport = WIDE, scheme = "light"
   ]);
   await page.setJavaScriptEnabled(scripts);
   await page.goto(url, { waitUntil: "load" });
-  // Without scripts a page reloads itself every few seconds, which would replace it under the test's hands.
-  if (!scripts) await page.evaluate(() => globalThis.stop());
+  await stopRefresh(page);
   return page;
 };
 

@@ -101,7 +101,7 @@ test("without public_url the pages say what to set, and tell nothing to a name t
   await behindNginx(locations, async (context, origin) => {
     const page = await openPage(context, `${origin}/actions/verify`);
     await page.$$eval("[required]", (fields) => fields.forEach((field) => (field.value = "x")));
-    const [answer] = await follow(page, "#confirm");
+    const answer = await follow(page, "#confirm");
     assert.equal(answer.status(), 403);
     assert.match(await textOf(page, "main"), /Nothing was done.*set public_url/);
     await shot(page, "refusal");

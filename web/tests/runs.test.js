@@ -2,6 +2,7 @@
 import { after, before, test } from "node:test";
 import assert from "node:assert/strict";
 import { NARROW, WIDE, accessibilityFaults, markupFaults, openPage, overflow, shot, startBrowser, startStage } from "./harness.js";
+import { follow } from "./site.js";
 
 const HOSTILE = "tests/test_odd.py::test[<img src=x onerror=alert(1)> \"'& ⟨U+202E⟩txt]";
 
@@ -64,14 +65,14 @@ test("a run of 500 workers says where its time went, also on a phone without scr
 test("a project's flaky tests are on its first screen, and its branches are links", async () => {
   for (const viewport of [WIDE, NARROW]) {
     const page = await openPage(browser, `${stage.url}/projects`, { viewport, scripts: false });
-    await Promise.all([page.waitForNavigation(), page.click("#projects tbody th a")]);
+    await follow(page, "#projects tbody th a");
     const bottom = await page.$eval("#flaky tbody th", (e) => e.getBoundingClientRect().bottom);
     assert.ok(bottom < viewport.height, `the first flaky test ends at ${bottom} px`);
     assert.match(await text(page, "#flaky"), /test_card_is_charged_once.*7 of 31 runs/);
     assert.match(await text(page, "#slower"), /test_search_by_name.*was 1\.2 s/);
     assert.equal(await page.$$eval("main img, main b", (found) => found.length), 0);
 
-    await Promise.all([page.waitForNavigation(), page.click("#branches a[href*='branch=fix']")]);
+    await follow(page, "#branches a[href*='branch=fix']");
     assert.match(await text(page, ".page-header"), /on branch fix\/<b>tax&fees/);
     await page.close();
   }
@@ -97,18 +98,20 @@ test("a failure's output is one click away, also without scripts, and stays open
 test("lists are plain links, and a test with an odd name is found and shown", async () => {
   const page = await openPage(browser, `${stage.url}/runs/418`, { scripts: false });
   for (const [tab, part] of [["Slowest", "15 s"], ["Flaky", "test_retry"], ["Skipped", "no mail server"], ["Running", "60 tests"]]) {
-    await Promise.all([page.waitForNavigation(), page.click(`#tests [data-key='choice-${tab}']`)]);
+    await follow(page, `#tests [data-key='choice-${tab}']`);
     assert.match(await text(page, "#tests"), new RegExp(part));
   }
   await page.type("main input[name=find]", "nothing");
-  await Promise.all([page.waitForNavigation(), page.click("main form button")]);
-  await Promise.all([page.waitForNavigation(), page.click("#tests [data-key='choice-Failed']")]);
+  await follow(page, "main form button");
+  await follow(page, "#tests [data-key='choice-Failed']");
   const odd = await page.$$eval(".failures .what a", (all) => all.map((a) => [a.textContent, a.href]));
   const [, href] = odd.find(([name]) => name === HOSTILE);
-  await page.goto(href);
-  assert.ok((await page.$eval("h1", (e) => e.textContent)).includes(HOSTILE));
-  assert.equal(await page.$$eval("main img, main b", (found) => found.length), 0);
   await page.close();
+
+  const testPage = await openPage(browser, href, { scripts: false });
+  assert.ok((await testPage.$eval("h1", (e) => e.textContent)).includes(HOSTILE));
+  assert.equal(await testPage.$$eval("main img, main b", (found) => found.length), 0);
+  await testPage.close();
 });
 
 test("every page finds tests, runs and nodes", async () => {

@@ -3,7 +3,7 @@ import { execFileSync, spawn } from "node:child_process";
 import { closeSync, mkdtempSync, openSync, readFileSync, readSync, readdirSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { freePorts, onceAtTheEnd, program, waitFor } from "./harness.js";
+import { freePorts, onceAtTheEnd, program, stopRefresh, waitFor } from "./harness.js";
 
 export const PASSWORD = "correct horse";
 export const sleep = (seconds) => new Promise((done) => setTimeout(done, seconds * 1000));
@@ -113,6 +113,13 @@ export const alterThreeRecords = async (site, name) => {
   await alterMemory((await site.json(`${site.node(name)}/api/status`)).pid, "make all-targets", "make ALL-targets");
 };
 
-/** Clicks as a person does, and waits for the page that follows. */
-export const follow = (page, selector) => Promise.all([page.waitForNavigation(), page.locator(selector).click()]);
+/** Clicks as a person does, waits for the page that follows, and returns its response. */
+export const follow = async (page, selector) => {
+  // A locator waits until the element stands still, but needs the page's scripts for that.
+  const click = () => (page.isJavaScriptEnabled() ? page.locator(selector).click() : page.click(selector));
+  const [answer] = await Promise.all([page.waitForNavigation(), click()]);
+  await stopRefresh(page);
+  return answer;
+};
+
 export const textOf = (page, selector) => page.$eval(selector, (element) => element.innerText.replaceAll(/\s+/g, " "));
