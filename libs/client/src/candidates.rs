@@ -231,7 +231,8 @@ impl Candidates {
     }
 
     /// Records a failure, so that the next attempt goes elsewhere. If `is_unusable` is true, the candidate is avoided
-    /// for [`AVOIDANCE`].
+    /// for [`AVOIDANCE`], or until it turns out to lead after an election that was seen later than `caused_since`, the
+    /// earliest time at which the failure may have been caused.
     pub fn failed(&self, candidate: &Candidate, caused_since: Instant, is_unusable: bool) {
         let mut learned = lock(&self.learned);
         let name = candidate.name();

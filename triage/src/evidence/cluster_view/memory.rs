@@ -207,6 +207,8 @@ impl Memory {
     pub fn record_round(&mut self, view: &ClusterView) {
         self.nodes.retain(|address, _| is_asked(address, view));
         self.began_at.get_or_insert(view.at);
+
+        // This compares the view with `highest_commit` and `last_reign`, so it must come before they are updated.
         if view.acting_leader().is_some_and(|(_, leader)| !self.is_new_and_uncommitted(view, leader)) {
             self.majority_led_at = Some(view.at);
         }
