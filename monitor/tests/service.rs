@@ -363,6 +363,7 @@ async fn the_stream_sends_what_changed_and_nothing_else() {
     let nodes = cluster().await;
     let monitor = Running::start(config(&nodes)).await;
     let page = monitor.wait_for_text("/", "3 of 3 healthy").await;
+    let began = std::time::Instant::now();
     let mut stream = Watch::open(&monitor, "/api/stream", None).await;
     let all = stream.batch().await;
     assert_eq!(
@@ -373,10 +374,9 @@ async fn the_stream_sends_what_changed_and_nothing_else() {
         assert!(page.contains(&format!("id=\"{}\"", event.name)), "the page has no place for {}", event.name);
     }
     assert!(all.iter().all(|e| e.id.is_some() == (e.name == "round")), "only the last carries an id");
-    let began = std::time::Instant::now();
     let next = stream.batch().await;
     assert!(!names(&next).contains(&"verdict"), "{:?}", names(&next));
-    assert!(began.elapsed() > Duration::from_millis(700), "ten rounds a second, one batch a second");
+    assert!(began.elapsed() >= Duration::from_secs(1), "ten rounds a second, one batch a second");
     drop(stream);
 
     stage(&nodes, |_, report| report.status.maintenance.enabled = true);

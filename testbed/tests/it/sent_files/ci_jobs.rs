@@ -25,6 +25,8 @@ fn jobs_that_join_late_share_the_run_take_nothing_else_and_exit() {
     team.runtime.block_on(submit).unwrap();
 
     let run = team.begin(&format!("holdfast test --label pipeline=7 --wait-for-workers 100 {SCRIPTS}"));
+    // A run that finds one slot may put all tests into one batch, and leave none for the second job.
+    team.until("the run to start", async || client.get::<serde_json::Value>("/api/runs/1").await.is_ok());
     team.add_worker("w1", Machine::Container, &FOR_ONE_RUN);
     team.until("the first job to begin a test", async || arrivals.join("w1").exists());
     team.add_worker("w2", Machine::Container, &FOR_ONE_RUN);
