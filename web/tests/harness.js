@@ -128,11 +128,16 @@ export const startStage = async (scene, flags = []) => {
   const base = await freePorts([0, 1, 2, 10]);
   const staged = spawn(program("examples/staged_cluster"), [scene, String(base)], { stdio: "ignore" });
   const nodes = [0, 1, 2].map((n) => `127.0.0.1:${base + n}`);
+  const children = [staged];
+  const end = onceAtTheEnd(() => children.forEach((child) => child.kill("SIGKILL")));
+  // The monitor's first round must find the nodes. They begin to answer together, and no scene ends the second one.
+  await waitFor("the staged nodes", async () => (await fetch(`http://${nodes[1]}/api/report`)).ok);
+
   const listen = `127.0.0.1:${base + 10}`;
   const monitor = spawn(program("monitor"), ["--nodes", ...nodes, "--listen", listen, "--interval", "0.5", ...flags], {
     stdio: "ignore",
   });
-  const end = onceAtTheEnd(() => [staged, monitor].forEach((child) => child.kill("SIGKILL")));
+  children.push(monitor);
   const url = `http://${listen}`;
   await waitFor("the monitor over staged nodes", async () => (await fetch(`${url}/api/cluster`)).status < 500);
   return {

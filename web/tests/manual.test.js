@@ -1,14 +1,13 @@
 // The manual as the monitor serves it.
 import { after, before, test } from "node:test";
 import assert from "node:assert/strict";
-import { NARROW, accessibilityFaults, markupFaults, openPage, overflow, shot, startBrowser, startStage, waitFor } from "./harness.js";
+import { NARROW, accessibilityFaults, markupFaults, openPage, overflow, shot, startBrowser, startStage } from "./harness.js";
 import { follow, textOf } from "./site.js";
 
 let stage, browser;
 
 before(async () => {
   [stage, browser] = await Promise.all([startStage("calm", ["--grafana", "https://grafana.test"]), startBrowser()]);
-  await waitFor("the monitor to know node-1", async () => (await fetch(`${stage.url}/nodes/node-1`)).ok);
 });
 
 after(async () => {
