@@ -126,6 +126,21 @@ impl Hosts {
         wait::get(&wait::http(), &format!("http://{}:8080/api/status", self.addresses[n])).await
     }
 
+    /// Waits until every node reaches every other.
+    async fn wait_for_all_links(&self) {
+        let nodes = self.addresses.len();
+        let all_links = wait::until("every node to reach its peers", LIMIT, || async {
+            for n in 0..nodes {
+                let peers = self.status(n).await?.peers;
+                if peers.iter().filter(|peer| peer.reachable).count() < nodes - 1 {
+                    return Err(format!("{peers:?}"));
+                }
+            }
+            Ok(())
+        });
+        all_links.await.unwrap();
+    }
+
     /// Waits until all see one leader and `voters` voters; returns their statuses.
     async fn one_cluster(&self, voters: usize) -> Vec<Status> {
         wait::until("one cluster", LIMIT, || async {
@@ -235,16 +250,16 @@ fn the_environments_of_the_statefulset_make_a_cluster() {
             hosts.start(n, place, &names);
             names_of.push(names);
         }
+        // Two followers can know the leader before they have connected to each other.
+        hosts.wait_for_all_links().await;
         let statuses = hosts.one_cluster(3).await;
+
         // What is told to clients and peers resolves outside the pod.
         for status in &statuses {
             let address = status.leader_address.as_deref().unwrap();
             assert!(address.ends_with(".coordinator:8080"), "{address}");
-            assert!(
-                status.peers.iter().all(|p| p.reachable && p.address.ends_with(".coordinator:8080")),
-                "{:?}",
-                status.peers
-            );
+            let has_full_names = status.peers.iter().all(|p| p.address.ends_with(".coordinator:8080"));
+            assert!(has_full_names, "{:?}", status.peers);
         }
         hosts.takes_a_task(&statuses).await;
         // The list names the node itself, which is harmless.
