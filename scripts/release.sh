@@ -40,7 +40,8 @@ build_with_pgo() {
     rm -rf "$counts"
     mkdir "$counts"
     LLVM_PROFILE_FILE=$counts/%m.profraw HOLDFAST_BIN_DIR=$built LD_LIBRARY_PATH=${DUCKDB_LIB_DIR:-$root/.duckdb} \
-        "$(target_folder)/debug/testbed" bench --cases writes,batches,reads,life --clients 1,256 --runs 1 --json "$counts/bench.json"
+        "$(target_folder)/debug/testbed" bench --cases writes,batches,reads,life --clients 1,256 --runs 1 --seconds 2 \
+        --json "$counts/bench.json"
     "$merger" merge --output "$counts/merged.profdata" "$counts"/*.profraw
 
     # Unlike RUSTFLAGS, this variable allows spaces in a path.

@@ -21,6 +21,8 @@ const BACK_LIMIT: Duration = Duration::from_secs(120);
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(120);
 /// Closed loops that write while a snapshot is made.
 const WRITERS: usize = 16;
+/// How much of the machine's memory the nodes may use together.
+const NODES_MEMORY_PERCENT: u64 = 75;
 
 /// Measures it: idle, with a tenth of the tasks, with all.
 pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(), Error> {
@@ -52,8 +54,16 @@ pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(
     findings.count(&cluster, acknowledged).await
 }
 
-/// Raises the limit of unfinished tasks as far as it goes: what is submitted here is never done.
-pub(super) async fn make_room(cluster: &Cluster) -> Result<(), Error> {
+/// Raises the limits on memory and on unfinished tasks. No worker takes what a benchmark submits, so the faster the
+/// machine is, the more tasks pile up.
+pub async fn make_room(cluster: &Cluster) -> Result<(), Error> {
+    if let Some(machine_bytes) = program::machine::memory_bytes() {
+        let share_mb = (machine_bytes >> 20) * NODES_MEMORY_PERCENT / 100 / cluster.len() as u64;
+        for index in 0..cluster.len() {
+            cluster.reload(index, &serde_json::json!({"max_memory_mb": share_mb})).await?;
+        }
+    }
+
     let leader = cluster.place(cluster.leader(LEADER_LIMIT).await?).address();
     let mut connection = Connection::open(&leader).await?;
     match connection.post("/api/settings", r#"{"unfinished_tasks":100000000}"#).await? {

@@ -5,7 +5,7 @@ use api::task::TaskRecord;
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
-use testbed::bench::raw;
+use testbed::bench::{mass, raw};
 use testbed::chaos::points;
 use testbed::cluster::READY_LIMIT;
 use testbed::judge::write;
@@ -86,6 +86,22 @@ fn status_has_no_side_effects() {
             }
         }
         panic!("no stretch without an election in five tries");
+    });
+}
+
+/// A fast machine submits more tasks in a benchmark than fit into the default `max_memory_mb`.
+#[test]
+fn benchmark_is_not_held_to_the_configured_memory() {
+    runtime().block_on(async {
+        let least_mb = 64;
+        let cluster = Cluster::start(1).await.unwrap();
+        cluster.reload(0, &serde_json::json!({"max_memory_mb": least_mb})).await.unwrap();
+
+        mass::make_room(&cluster).await.unwrap();
+
+        let report: Value = wait::get(&wait::http(), &cluster.place(0).url("/api/report")).await.unwrap();
+        let limit_bytes = report["service"]["memory_limit_bytes"].as_u64().unwrap();
+        assert!(limit_bytes > least_mb << 20, "{limit_bytes}");
     });
 }
 
