@@ -122,6 +122,7 @@ impl Detector {
 
         let findings = detect_all(&view, &self.window, &self.limits);
         view.note_causes_of_outages(&findings);
+        view.note_slow_writes(&findings);
         self.memory.record_round(&view);
         self.window.push(&view);
         (view, findings)
@@ -254,5 +255,7 @@ mod flickering;
 mod gray_failures;
 #[cfg(test)]
 mod new_pods;
+#[cfg(test)]
+mod slow_writes;
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,7 @@
 
 use super::{NextStep, Situation};
 use crate::detectors::detail::Detail;
+use crate::diagnosis::cause::Cause;
 
 /// Replacements for parts of an account. Each part that is `None` is worded from the cause alone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,6 +31,7 @@ pub(super) fn of(situation: &Situation<'_>) -> Wording {
             title: Some("Tasks wait for workers that were stopped and have not come back".to_owned()),
             ..Wording::default()
         },
+        Detail::SlowWrites if view.service.state.accepts_tasks() => of_slow_writes(finding.cause),
         Detail::LastWords(words) => super::last_words::wording(finding, words, view),
         Detail::StalledStart(stage) => super::stalled_start::wording(finding, *stage),
         _ => super::past::wording(finding, view)
@@ -37,5 +39,20 @@ pub(super) fn of(situation: &Situation<'_>) -> Wording {
             .or_else(|| super::particulars::wording(situation))
             .or_else(|| super::refusal::of_clients(finding))
             .unwrap_or_default(),
+    }
+}
+
+fn of_slow_writes(cause: Cause) -> Wording {
+    let impact = Some("Tasks are accepted, but slowly.".to_owned());
+    if cause != Cause::Unknown {
+        return Wording { impact, ..Wording::default() };
+    }
+
+    let advice = "Check whether the cluster gets more or larger tasks than usual, and read the leader's log.";
+    Wording {
+        title: Some("Submissions are slow, and the cause is not known".to_owned()),
+        impact,
+        no_repair: None,
+        next_step: Some(NextStep::by_hand(advice)),
     }
 }

@@ -28,6 +28,8 @@ pub enum Detail {
     Interruptions,
     /// Only the link between two nodes is broken.
     OneLink,
+    /// Writes keep missing the latency objective.
+    SlowWrites,
     /// A node's start makes no progress in this stage.
     StalledStart(api::start::StartStage),
     /// The finding was adopted from the monitor, and is about conditions with this reason.

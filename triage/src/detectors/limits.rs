@@ -22,6 +22,9 @@ pub struct Limits {
     pub ack_p99_ms: f64,
     /// The low-water mark of `ack_p99_ms`.
     pub ack_low_ms: f64,
+    /// The latency objective: how long the leader may take to commit a write. It is reported if most writes take longer
+    /// for `lag_hold_seconds`.
+    pub commit_ms: f64,
     /// How long one of a node's operations, such as rebuilding its database, may go without progress.
     pub operation_seconds: f64,
     /// How long the applier or the Raft thread may stall while there is work.
@@ -55,7 +58,7 @@ pub struct Limits {
     /// How long a node's term may run ahead of the leader's.
     pub term_ahead_seconds: f64,
     /// How long a leader without a quorum, or of an old term, may keep claiming to lead. A healthy leader steps down
-    /// within an election timeout.
+    /// within an election timeout. While syncs are slow, it also gets the time for two of them.
     pub stale_leader_seconds: f64,
     /// How long a new process may take to connect to its peers.
     pub settle_seconds: f64,
@@ -72,6 +75,7 @@ impl Default for Limits {
             lag_hold_seconds: 10.0,
             ack_p99_ms: 500.0,
             ack_low_ms: 400.0,
+            commit_ms: 250.0,
             operation_seconds: 60.0,
             stall_seconds: 2.0,
             log_stall_seconds: 5.0,
@@ -145,6 +149,9 @@ impl Limits {
         let mut faults = Vec::new();
         if self.confirmations == 0 {
             faults.push(("confirmations", "must be at least 1".to_owned()));
+        }
+        if !(1.0..).contains(&self.commit_ms) {
+            faults.push(("commit_ms", "must be at least 1".to_owned()));
         }
 
         let seconds = [

@@ -5,7 +5,7 @@
 
 use super::{Limits, Window};
 use crate::detectors::finding::Severity;
-use crate::evidence::cluster_view::{ClusterView, Dissent, NodeView};
+use crate::evidence::cluster_view::{ClusterView, Dissent, Hearing, NodeView};
 use crate::evidence::report::shorten;
 use api::cluster::{PartHealth, Report};
 use api::outcome::{Outcome, Scope, Setback};
@@ -26,7 +26,7 @@ const LEAST_SYNCS: u64 = 2;
 /// Over how long interruptions are counted.
 pub(super) const COUNTED_SECONDS: f64 = 8.0;
 /// A node that waits for the CPU for this share of the time answers late even over a good link.
-const STARVED_PERCENT: f64 = 30.0;
+pub(super) const STARVED_PERCENT: f64 = 30.0;
 /// How long a database may take to catch up after it could not be written. Until then it counts as behind, not damaged.
 pub(super) const CATCH_UP_SECONDS: f64 = 20.0;
 /// The most details that become evidence.
@@ -130,6 +130,43 @@ pub(super) fn sync_ms(
         return None;
     }
     Some(syncs.quantile(quantile)? * 1_000.0)
+}
+
+/// Whether the node is a voting follower that the leader hears. False unless a quorum reports, because the end of the log
+/// is then unknown.
+pub(super) fn is_linked(view: &ClusterView, name: &str) -> bool {
+    let Some(leader) = view.leader.as_deref() else { return false };
+    view.quorum.is_met()
+        && leader != name
+        && view.is_voter(name)
+        && view.link(leader, name).is_some_and(|l| l.hearing == Hearing::Hears)
+}
+
+/// The network delay that all links of the node share, which is its shortest round trip. It is zero unless the node
+/// hears several peers, because one link does not show which of its ends is slow.
+fn shared_link_delay_ms(view: &ClusterView, name: &str) -> f64 {
+    let peers = view.report_of(name).into_iter().flat_map(|report| &report.status.peers);
+    let trips: Vec<f64> = peers.filter(|peer| peer.reachable).filter_map(|peer| peer.rtt_ms).collect();
+    if trips.len() < 2 { 0.0 } else { trips.into_iter().fold(f64::MAX, f64::min) }
+}
+
+/// How long a write waits for the link of this voter, which may be the leader itself. `None` for a follower whose round
+/// trip from the leader is unknown.
+pub(super) fn link_delay_ms(view: &ClusterView, name: &str) -> Option<f64> {
+    let from_leader_ms = match view.leader.as_deref() {
+        Some(leader) if leader != name => {
+            if !is_linked(view, name) {
+                return None;
+            }
+            // The delay that all the leader's links share is not this follower's fault.
+            view.link(leader, name)?.rtt_ms? - shared_link_delay_ms(view, leader)
+        }
+        // The voter is the leader itself, or there is no leader.
+        _ => 0.0,
+    };
+
+    // A delay on all the voter's own links is its fault in any case. This is how a leader's slow link is found.
+    Some(from_leader_ms.max(shared_link_delay_ms(view, name)))
 }
 
 /// How often the link was interrupted lately, minus the stalls of its two nodes. `None` if neither node reports a count.

@@ -55,6 +55,7 @@ mod service_outage;
 mod setbacks;
 mod settings;
 mod slow_follower;
+mod slow_writes;
 mod split_brain;
 pub mod stalled_start;
 mod started_empty;
@@ -115,6 +116,7 @@ pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Fi
         resource_exhaustion::detect,
         log_growth::detect,
         slow_follower::detect,
+        slow_writes::detect,
         access::detect,
         address_mismatch::detect,
         bad_report::detect,

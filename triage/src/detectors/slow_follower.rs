@@ -8,10 +8,12 @@
 //! plus the time that the voter needs to sync its log. The sum must stay above its limit for `lag_hold_seconds` too,
 //! or be above it for a large share of the time.
 
-use super::measures::{SYNC_SECONDS, sync_ms, typical_sync_ms, votes_outlast_timeout};
+use super::measures::{
+    SYNC_SECONDS, is_linked, link_delay_ms, sync_ms, typical_sync_ms, votes_outlast_timeout,
+};
 use super::{Cause, Finding, Limits, Streak, Window};
 use crate::detectors::finding::Severity;
-use crate::evidence::cluster_view::{ClusterView, Hearing};
+use crate::evidence::cluster_view::ClusterView;
 
 /// A node that will have caught up within this time at its present speed is not slow.
 const CATCHING_UP_SECONDS: f64 = 30.0;
@@ -29,16 +31,6 @@ struct AckDelay {
     rtt_ms: f64,
     /// The 99th percentile of the voter's recent log syncs.
     sync_ms: f64,
-}
-
-/// Whether the node is a voting follower that the leader hears. False unless a quorum reports, because the end of the log
-/// is then unknown.
-fn is_linked(view: &ClusterView, name: &str) -> bool {
-    let Some(leader) = view.leader.as_deref() else { return false };
-    view.quorum.is_met()
-        && leader != name
-        && view.is_voter(name)
-        && view.link(leader, name).is_some_and(|l| l.hearing == Hearing::Hears)
 }
 
 fn is_behind(view: &ClusterView, name: &str, lag_entries: u64) -> bool {
@@ -99,31 +91,10 @@ fn lasting_lag(name: &str, now: &ClusterView, window: &Window, limits: &Limits) 
     Some(Slowness { cause: Cause::Lagging, held, evidence })
 }
 
-/// The network delay that all links of the node share, which is its shortest round trip. It is zero unless the node
-/// hears several peers, because one link does not show which of its ends is slow.
-fn shared_link_delay_ms(view: &ClusterView, name: &str) -> f64 {
-    let peers = view.report_of(name).into_iter().flat_map(|report| &report.status.peers);
-    let trips: Vec<f64> = peers.filter(|peer| peer.reachable).filter_map(|peer| peer.rtt_ms).collect();
-    if trips.len() < 2 { 0.0 } else { trips.into_iter().fold(f64::MAX, f64::min) }
-}
-
 /// How long a write waits for this voter, which may be the leader itself. `None` for a follower whose round trip from
 /// the leader is unknown.
 fn ack_delay(view: &ClusterView, window: &Window, name: &str) -> Option<AckDelay> {
-    let from_leader_ms = match view.leader.as_deref() {
-        Some(leader) if leader != name => {
-            if !is_linked(view, name) {
-                return None;
-            }
-            // The delay that all the leader's links share is not this follower's fault.
-            view.link(leader, name)?.rtt_ms? - shared_link_delay_ms(view, leader)
-        }
-        // The voter is the leader itself, or there is no leader.
-        _ => 0.0,
-    };
-
-    // A delay on all the voter's own links is its fault in any case. This is how a leader's slow link is found.
-    let rtt_ms = from_leader_ms.max(shared_link_delay_ms(view, name));
+    let rtt_ms = link_delay_ms(view, name)?;
     Some(AckDelay { rtt_ms, sync_ms: sync_ms(view, window, name, 0.99, SYNC_SECONDS).unwrap_or(0.0) })
 }
 

@@ -177,6 +177,10 @@ fn explains(root: &Finding, symptom: &Finding, view: &ClusterView) -> bool {
     if root.severity == Severity::Info && !matches!(root.cause, NotMember | TestHangs) {
         return false;
     }
+    // Whatever can stop the service can also slow it down.
+    if symptom.cause == Unknown && symptom.detail == crate::Detail::SlowWrites {
+        return root.cause.is(Property::Stops);
+    }
     if symptom.nodes.is_empty() {
         return explains_cluster_symptom(root, symptom.cause, view);
     }

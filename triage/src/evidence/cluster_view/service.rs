@@ -186,6 +186,17 @@ impl ClusterView {
         self.outages.note_cause(has_cause);
     }
 
+    /// Says in the headline that writes miss the latency objective, unless it says something graver. `findings` are the
+    /// detectors' own, because the diagnosis may fold the one that shows it into another cause.
+    pub(crate) fn note_slow_writes(&mut self, findings: &[Finding]) {
+        let are_slow = findings.iter().any(|finding| finding.detail == crate::Detail::SlowWrites);
+        let service = &mut self.service;
+        if are_slow && service.state.accepts_tasks() && !service.work_stalled && !service.intermittent {
+            service.runs_affected = true;
+            service.headline = format!("{}: submissions are slow", service.title());
+        }
+    }
+
     /// This view for an observer whose own network may be what looks like an outage.
     pub fn with_outage_in_doubt(&self) -> ClusterView {
         let mut view = self.clone();
