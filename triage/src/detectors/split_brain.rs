@@ -4,11 +4,13 @@
 //! normal. But these things never happen in a healthy cluster:
 //!
 //! - Two nodes lead the same term, even if they are seen in different rounds.
-//! - A leader of an old term, or one that hears no majority, keeps leading for longer than an election timeout.
+//! - A leader of an old term, or one that hears no majority, keeps leading for longer than an election timeout and
+//!   the syncs of an election take.
 //! - The watched nodes report two cluster ids. A restored backup counts as another cluster, although it has the node ids
 //!   of the original.
 //! - Two processes answer with the same node id and cluster id, which means that a data directory was cloned.
 
+use super::measures::{SYNC_SECONDS, typical_sync_ms};
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing, LeaderClaim, NodeView};
@@ -140,7 +142,14 @@ fn stale_leader(claim: &LeaderClaim, now: &ClusterView, window: &Window, limits:
         window.held(now, |s| still_claims(s) && s.highest_term > claim.term && s.cluster_ids.len() <= 1);
     let alone = window.held(now, |s| still_claims(s) && hears_no_majority(s, &claim.node_id));
 
-    let has_lasted = |held: &super::Streak| held.at_least(limits.confirmations, limits.stale_leader_seconds);
+    if outdated.rounds == 0 && alone.rounds == 0 {
+        return None;
+    }
+
+    // A node reports its new term at once, but tells its peers only after a sync. The leader may hear nothing until the
+    // candidate and then a voter have synced.
+    let allowed_seconds = limits.stale_leader_seconds + 2.0 * slowest_sync_seconds(now, window, limits);
+    let has_lasted = |held: &super::Streak| held.at_least(limits.confirmations, allowed_seconds);
     let (held, why) = if has_lasted(&outdated) {
         (outdated, format!("still leads term {} while term {} is known", claim.term, now.highest_term))
     } else if has_lasted(&alone) {
@@ -150,6 +159,21 @@ fn stale_leader(claim: &LeaderClaim, now: &ClusterView, window: &Window, limits:
     };
     let evidence = vec![format!("{} {why}, for {}", claim.node_id, window.describe_length(held))];
     Some(Finding::new(Cause::StaleLeader, Severity::Critical, held, vec![claim.node_id.clone()], evidence))
+}
+
+/// How long the slowest voter's syncs have taken lately, including those that have not ended. A sync that takes longer
+/// than `log_stall_seconds` is stuck, and counts only up to that limit.
+fn slowest_sync_seconds(now: &ClusterView, window: &Window, limits: &Limits) -> f64 {
+    let mut slowest_ms: f64 = 0.0;
+    for voter in &now.quorum.voters {
+        let reports = window.recent(now, SYNC_SECONDS).filter_map(|then| then.report_of(voter));
+        let unfinished_ms = reports.map(|report| report.progress.log_busy_ms).max().unwrap_or(0);
+        let finished_ms = typical_sync_ms(now, window, voter).unwrap_or(0.0);
+        slowest_ms = slowest_ms.max(unfinished_ms as f64).max(finished_ms);
+    }
+
+    // Only whole tenths of a second count, so that healthy disks don't put the finding off by a round.
+    ((slowest_ms / 100.0).floor() / 10.0).min(limits.log_stall_seconds)
 }
 
 fn hears_no_majority(view: &ClusterView, leader: &str) -> bool {

@@ -44,6 +44,24 @@ fn a_leader_that_should_have_stepped_down_is_split_brain() {
 }
 
 #[test]
+fn a_leader_gets_the_time_for_two_slow_syncs_to_learn_of_a_new_term() {
+    let mut scene = Scene::new(3);
+    scene.calm(2);
+
+    // node-1 syncs its vote for 2.5 s before it tells anybody of its term, and then node-3 does.
+    let mut is_stale_at = |second: u64| {
+        let (_, findings) = scene.round(|a| {
+            a.report(1).status.role = Role::Candidate;
+            a.report(1).status.term = 8;
+            a.report(if second < 3 { 1 } else { 3 }).progress.log_busy_ms = (second * 1_000 + 300) % 2_500;
+        });
+        findings.iter().any(|finding| finding.cause == crate::Cause::StaleLeader)
+    };
+    assert!(!(0..=5).any(&mut is_stale_at));
+    assert!((6..=9).any(&mut is_stale_at), "it should have stepped down by now");
+}
+
+#[test]
 fn two_clusters_under_one_configuration_and_a_cloned_node() {
     let mut scene = Scene::new(3);
     let (view, findings) = scene.rounds(2, |a| a.report(3).status.cluster_id = Some("another".into()));
