@@ -3,7 +3,8 @@
 //! During a leader change, the old and the new leader may both claim to lead for a moment, in different terms. That is
 //! normal. But these things never happen in a healthy cluster:
 //!
-//! - Two nodes lead the same term, even if they are seen in different rounds.
+//! - Two nodes lead the same term, even if they are seen in different rounds. Only a restore of all data directories
+//!   repeats a term, and every node is stopped for that.
 //! - A leader of an old term, or one that hears no majority, keeps leading for longer than an election timeout and
 //!   the syncs of an election take.
 //! - The watched nodes report two cluster ids. A restored backup counts as another cluster, although it has the node ids
@@ -13,7 +14,7 @@
 use super::measures::{SYNC_SECONDS, typical_sync_ms};
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
-use crate::evidence::cluster_view::{ClusterView, Hearing, LeaderClaim, NodeView};
+use crate::evidence::cluster_view::{ClusterView, Hearing, LeaderClaim, NodeState, NodeView};
 use std::collections::BTreeMap;
 
 /// Findings for every sign of more than one leader or cluster.
@@ -34,7 +35,14 @@ type FirstSeen<'a> = (&'a LeaderClaim, &'a ClusterView);
 fn two_in_one_term(now: &ClusterView, window: &Window) -> Vec<Finding> {
     // Collect the distinct leaders of each cluster id and term, in the order in which they appeared.
     let mut led: BTreeMap<(Option<&str>, u64), Vec<FirstSeen>> = BTreeMap::new();
-    for view in window.back_from(now).rev().chain([now]) {
+    let mut last_led: Option<&ClusterView> = None;
+    for view in window.back_from(now).rev().chain([now]).filter(|view| !view.leaders.is_empty()) {
+        // A cluster that starts afresh may be on older data, and then leads its terms again. What was proven stays.
+        if last_led.is_some_and(|earlier| has_every_process_ended(earlier, view)) {
+            led.retain(|_, leaders| leaders.len() > 1);
+        }
+        last_led = Some(view);
+
         for claim in &view.leaders {
             let leaders = led.entry((claim.cluster_id.as_deref(), claim.term)).or_default();
             if !leaders.iter().any(|(known, _)| known.node_id == claim.node_id) {
@@ -62,6 +70,17 @@ fn two_in_one_term(now: &ClusterView, window: &Window) -> Vec<Finding> {
             Finding::new(Cause::TwoLeaders, Severity::Critical, held, nodes, evidence)
         })
         .collect()
+}
+
+/// Whether none of the processes of the `earlier` view runs in the `later` one. A node that is merely silent may still run.
+fn has_every_process_ended(earlier: &ClusterView, later: &ClusterView) -> bool {
+    later.nodes.iter().all(|node| match &node.report {
+        Some(report) => {
+            let old_report = earlier.report_of(node.name());
+            old_report.is_none_or(|old| old.status.boot_nonce != report.status.boot_nonce)
+        }
+        None => matches!(node.state, NodeState::Down { .. }) || node.stopped_at.is_some(),
+    })
 }
 
 /// Nodes that name different clusters.

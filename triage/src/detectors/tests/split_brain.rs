@@ -62,6 +62,32 @@ fn a_leader_gets_the_time_for_two_slow_syncs_to_learn_of_a_new_term() {
 }
 
 #[test]
+fn a_term_may_be_led_again_only_after_every_node_was_stopped() {
+    let has_two_leaders = |findings: Vec<crate::Finding>| {
+        findings.iter().any(|finding| finding.cause == crate::Cause::TwoLeaders)
+    };
+    let restart = |a: &mut Answers, nodes: &[usize]| {
+        nodes.iter().for_each(|n| a.report(*n).status.boot_nonce = format!("restored-{n}"));
+    };
+    // node-2 has led the term, and now node-1 does.
+    let led_again = || {
+        let mut scene = Scene::new(3);
+        scene.calm(2).leader = 1;
+        scene
+    };
+
+    let mut scene = led_again();
+    assert!(!has_two_leaders(scene.round(|a| restart(a.kill(3), &[1, 2])).1), "node-3 is not up yet");
+    assert!(!has_two_leaders(scene.round(|a| restart(a, &[1, 2, 3])).1));
+    scene.leader = 3;
+    assert!(has_two_leaders(scene.round(|a| restart(a, &[1, 2, 3])).1), "the restored cluster is watched");
+
+    assert!(has_two_leaders(led_again().round(|a| restart(a, &[1, 2])).1), "node-3 has kept running");
+    let hide_old_leader = |a: &mut Answers| restart(a.fail(2, super::timed_out(false)), &[1, 3]);
+    assert!(has_two_leaders(led_again().round(hide_old_leader).1), "node-2 may still lead");
+}
+
+#[test]
 fn two_clusters_under_one_configuration_and_a_cloned_node() {
     let mut scene = Scene::new(3);
     let (view, findings) = scene.rounds(2, |a| a.report(3).status.cluster_id = Some("another".into()));
