@@ -352,10 +352,11 @@ fn attribute_to_monitor(incident: &mut IncidentSummary) {
     }
 }
 
-/// Whether a verdict prints this incident. A merely informational one is printed only if it is about the cluster's work.
+/// Whether a verdict prints this incident. A merely informational one is printed only if it is about the cluster's work,
+/// or about a removal that is unfinished.
 fn is_shown(incident: &IncidentSummary) -> bool {
-    let is_about_work = Cause::parse(&incident.cause).is_some_and(|cause| cause.place() == Place::Work);
-    incident.severity > Severity::Info || is_about_work
+    let is_worth_a_note = |cause: Cause| cause.place() == Place::Work || cause == Cause::ForgottenVoter;
+    incident.severity > Severity::Info || Cause::parse(&incident.cause).is_some_and(is_worth_a_note)
 }
 
 /// Renders an incident's message with its heading in the tone of its severity, and its labels in bold.

@@ -34,16 +34,16 @@ fn of_node(node: &NodeView, now: &ClusterView) -> Option<Finding> {
 }
 
 /// Whether another detector's finding only shows that pods are absent, which may not be a fault yet.
-pub(super) fn explains(finding: &Finding, now: &ClusterView) -> bool {
+pub(super) fn explains(finding: &Finding, now: &ClusterView, window: &Window) -> bool {
     let is_absent = |name: &str| now.absent_pod(name).is_some();
     let reaches_no_node = finding.cause == Cause::Unreachable && finding.nodes.is_empty();
     finding.follows_from_absence(is_absent)
         || (reaches_no_node && now.runs_no_pod())
-        || is_transient(finding, now)
+        || is_transient(finding, now, window)
 }
 
 /// Whether the finding only shows the moment in which the pods of all its nodes leave or return.
-fn is_transient(finding: &Finding, now: &ClusterView) -> bool {
+fn is_transient(finding: &Finding, now: &ClusterView, window: &Window) -> bool {
     let is_in_transit = |name: &String| {
         let (Some(node), Some(pod)) = (now.node(name), now.pod(name)) else { return false };
         if finding.cause == Cause::Names {
@@ -57,15 +57,24 @@ fn is_transient(finding: &Finding, now: &ClusterView) -> bool {
         match finding.cause {
             // The node has stopped, so the facts about its pod are out of date.
             Cause::Stopped => node.stopped_at.is_some_and(|at| seconds_since(at) < SURVEY_SECONDS),
-            // If all nodes stop together, none is left to pass on the last one's goodbye.
+            // The same may be so if its goodbye could not have arrived.
             Cause::Crashed => {
-                let is_alone = now.reporting().next().is_none();
-                is_alone && node.last_report_at.is_some_and(|at| seconds_since(at) < SURVEY_SECONDS)
+                let is_recent = node.last_report_at.is_some_and(|at| seconds_since(at) < SURVEY_SECONDS);
+                is_recent && !has_witness(name, now, window)
             }
             _ => false,
         }
     };
     !finding.nodes.is_empty() && finding.nodes.iter().all(is_in_transit)
+}
+
+/// Whether a node reports that would have got this one's goodbye. None does if all stop together. Nor does one at the
+/// end of a rollout, if the last old pod still has its peers' old addresses.
+fn has_witness(name: &str, now: &ClusterView, window: &Window) -> bool {
+    let Some(last_seen) = window.back_from(now).find(|view| view.report_of(name).is_some()) else {
+        return false;
+    };
+    now.reporting().any(|(peer, _)| last_seen.heard_by(peer.name()).any(|hearer| hearer == name))
 }
 
 /// Whether DNS caches may still hold that the pod's name does not exist. They expire one by one, so a name that has

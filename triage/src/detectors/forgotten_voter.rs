@@ -2,62 +2,44 @@
 //!
 //! The voter still counts toward the quorum, so the next failure may stop all writes.
 //!
-//! A voter is not forgotten if some config names it, however long it is away, or if some node still hears it. A config
-//! that names no peer at all is no evidence that the voter was taken out.
+//! The finding comes at once, so that whoever is removing the node learns of the missing step. But a node that has
+//! joined later need not be in any config, and may only be restarting. So the finding begins as a note.
 
-use super::{Cause, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window, is_absence_excused};
 use crate::detectors::finding::Severity;
-use crate::evidence::cluster_view::{ClusterView, NodeView};
+use crate::evidence::cluster_view::ClusterView;
 use api::cluster::Report;
 
-/// How long a voter must have been silent to every node. Nodes warn in their logs after the same time.
+/// How long a voter must have been silent to every node for a warning. Nodes warn in their logs after the same time.
 const SILENT_MS: u64 = 30_000;
 
 /// A finding for each voter that is silent and that no config names.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let forgotten = now.quorum.voters.iter().filter_map(|voter| {
-        let held = window.held(now, |view| is_forgotten(view, voter));
-        held.at_least(limits.confirmations, 0.0).then(|| {
-            let up = now.quorum.reporting.len();
-            let all = now.quorum.voters.len();
-            let evidence = vec![
-                format!(
-                    "no node has heard from {voter} for {} s or more, and no config names it",
-                    SILENT_MS / 1_000
-                ),
-                format!("it still counts toward the quorum: {up} of {all} voters are up"),
-            ];
-            Finding::new(Cause::ForgottenVoter, Severity::Warning, held, vec![voter.clone()], evidence)
-        })
-    });
-    forgotten.collect()
-}
-
-fn is_forgotten(view: &ClusterView, voter: &str) -> bool {
-    // A voter that answers this observer in any way is not forgotten.
-    if view.node(voter).is_some_and(|node| node.failure.as_ref().is_none_or(crate::ScrapeFailure::answered)) {
-        return false;
-    }
-
-    // Every reporting node must miss the voter, and at least one of them must have a config that names some peer.
-    let mut some_config_names_a_peer = false;
-    for (node, report) in view.reporting() {
-        if !has_lost_contact(report, voter) || !config_omits(node, voter) {
-            return false;
+    let mut findings = Vec::new();
+    for voter in &now.quorum.voters {
+        let held = window.held(now, |view| view.is_forgotten(voter));
+        if !held.at_least(limits.confirmations, 0.0) {
+            continue;
         }
-        some_config_names_a_peer |= report.status.peers.iter().any(|peer| !config_omits(node, &peer.node_id));
+
+        let has_lasted = now.reporting().all(|(_, report)| silent_ms(report, voter) >= SILENT_MS);
+        let is_excused = now.node(voter).is_some_and(|node| is_absence_excused(node, now, window, limits));
+        let severity = if has_lasted && !is_excused { Severity::Warning } else { Severity::Info };
+
+        let up = now.quorum.reporting.len();
+        let all = now.quorum.voters.len();
+        let evidence = vec![
+            format!("no node hears {voter}, and no config names it"),
+            format!("it still counts toward the quorum: {up} of {all} voters are up"),
+        ];
+        findings.push(Finding::new(Cause::ForgottenVoter, severity, held, vec![voter.clone()], evidence));
     }
-    some_config_names_a_peer
+    findings
 }
 
-/// Whether the reporting node has not heard from `voter` for `SILENT_MS`. If it never has, its uptime counts.
-fn has_lost_contact(report: &Report, voter: &str) -> bool {
+/// For how long the reporting node has not heard from `voter`. If it never has, its uptime counts.
+fn silent_ms(report: &Report, voter: &str) -> u64 {
     let peer = report.status.peers.iter().find(|peer| peer.node_id == voter);
     let uptime_ms = (report.status.uptime_seconds * 1_000.0) as u64;
-    peer.is_some_and(|peer| !peer.reachable && peer.last_contact_ms.unwrap_or(uptime_ms) >= SILENT_MS)
-}
-
-/// Whether the config of `node` does not name `member`.
-fn config_omits(node: &NodeView, member: &str) -> bool {
-    node.facts.unconfigured_members.iter().any(|unnamed| unnamed == member)
+    peer.and_then(|peer| peer.last_contact_ms).unwrap_or(uptime_ms)
 }

@@ -146,15 +146,18 @@ pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Fi
         detectors.iter().flat_map(|detect| detect(now, window, limits)).collect();
 
     // Kubernetes knows better than the network why a node without a running pod is silent.
-    findings.retain(|finding| !absent_pod::explains(finding, now));
+    findings.retain(|finding| !absent_pod::explains(finding, now, window));
     findings.retain(|finding| !now.is_explained_by_new_pod(finding));
 
+    // Of a voter that is being removed, it matters only that it still counts.
+    findings.retain(|finding| !finding.follows_from_absence(|name| now.is_being_removed(name)));
+
     // Drop a finding if all its nodes were stopped on purpose. Always keep the findings that name no node, and those
-    // that say that a node is not a member, can't start or has no running pod.
+    // that are about a node's membership, or say that it can't start or has no running pod.
     let is_excused =
         |name: &String| now.node(name).is_some_and(|node| is_absence_excused(node, now, window, limits));
     findings.retain(|finding| {
-        matches!(finding.cause, Cause::NotMember | Cause::CannotStart)
+        matches!(finding.cause, Cause::NotMember | Cause::ForgottenVoter | Cause::CannotStart)
             || finding.detail == detail::Detail::Pod
             || finding.nodes.is_empty()
             || !finding.nodes.iter().all(is_excused)

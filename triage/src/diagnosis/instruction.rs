@@ -62,6 +62,14 @@ pub(crate) fn for_cause(finding: &Finding, view: &ClusterView, retry: Option<&Ho
         return step;
     }
 
+    // A daemon sees on its host that the node was stopped, whatever the detectors make of that.
+    if finding.cause == Stopped
+        && let [node] = &finding.nodes[..]
+        && view.is_being_removed(node)
+    {
+        return remove_from_cluster(node, view);
+    }
+
     // These texts take the place of the usual command for the cause.
     if let Some(text) = lost_log_instruction(finding, view)
         .or_else(|| history_instruction(finding, view))
@@ -434,6 +442,15 @@ fn step_with_node_repair(finding: &Finding, name: &str, view: &ClusterView) -> O
     Some(NextStep::to(&purpose, command))
 }
 
+/// The step for a voter that no config names any more.
+fn remove_from_cluster(name: &str, view: &ClusterView) -> NextStep {
+    let command = Command::for_cluster(view, |cluster| {
+        format!("holdfast members remove {}", node_and_options(name, cluster))
+    });
+    NextStep::to(&format!("If {name} is gone for good, remove it from the cluster"), command)
+        .then("If you still need it, start it and add it to `peers` in the nodes' configs.")
+}
+
 /// The step for a cause that a command to the whole cluster helps with. `None` for the other causes. `name` is the
 /// finding's first node, if it has one.
 fn step_with_cluster_command(finding: &Finding, name: &str, view: &ClusterView) -> Option<NextStep> {
@@ -460,13 +477,7 @@ fn step_with_cluster_command(finding: &Finding, name: &str, view: &ClusterView) 
              gone for good, read how to recover"),
             Command::lost_quorum_help(),
         ),
-        ForgottenVoter => (
-            format!("If you still need {name}, start it and add it to `peers` in the nodes' configs. If it is \
-             gone for good, remove it from the cluster"),
-            Command::for_cluster(view, |cluster| {
-                format!("holdfast members remove {}", node_and_options(name, cluster))
-            }),
-        ),
+        ForgottenVoter => return Some(remove_from_cluster(name, view)),
         BadWorker => (
             "Run one of the failed tasks by hand on the worker's host, and fix what it lacks there. If Holdfast has \
              taken the worker out of service, it tests it now and then, and puts it back once it passes. You have to \

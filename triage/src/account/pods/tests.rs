@@ -198,6 +198,31 @@ fn nodes_that_all_fall_silent_have_crashed_only_once_kubernetes_could_tell_other
 }
 
 #[test]
+fn the_last_pod_of_a_rollout_has_not_crashed_if_it_could_reach_no_peer_to_say_goodbye() {
+    let blames_crash = |reaches_peers: bool, seconds: u32| {
+        let mut facts = DaemonFacts::default();
+        facts.pods = Vec::from_iter((1..=3).map(|n| pod(n, &json!({}))));
+        let mut observer = Observer::new(Default::default(), 1.0);
+        let mut before = Answers::healthy(3, 2, 7, 0.0);
+        if !reaches_peers {
+            before.cut(1, 2).cut(1, 3);
+        }
+        observer.observe_reports(&before.0, reports::after(0.0));
+
+        (1..=seconds).map(f64::from).any(|second| {
+            let mut answers = Answers::healthy(3, 2, 7, second);
+            answers.kill(1);
+            let daemons = vec![HeardDaemon::new("d1".into(), 0, facts.clone())];
+            let input = Input { at: reports::after(second), reports: answers.0, daemons, ..Input::default() };
+            observer.observe(&input).findings.iter().any(|finding| finding.cause == Cause::Crashed)
+        })
+    };
+
+    assert!(!blames_crash(false, 8));
+    assert!(blames_crash(false, 20) && blames_crash(true, 2));
+}
+
+#[test]
 fn a_stop_is_not_blamed_before_kubernetes_can_tell_its_reason() {
     let mut facts = DaemonFacts::default();
     facts.pods = Vec::from_iter((1..=3).map(|n| pod(n, &json!({}))));

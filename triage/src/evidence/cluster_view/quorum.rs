@@ -1,6 +1,6 @@
 //! PURE. Who votes, and how many may still be lost.
 
-use super::{NodeView, service};
+use super::{ClusterView, NodeView, service};
 use api::cluster::Report;
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +54,37 @@ impl Quorum {
             can_lose: can_lose(&voters_where(&|node| is_copy(node) || is_hidden(node)), majority),
             voters,
         }
+    }
+}
+
+impl ClusterView {
+    /// Whether the voter is *forgotten*: it answers nobody, and no node's config names it. A config that names no peer at
+    /// all is no evidence of that.
+    pub(crate) fn is_forgotten(&self, voter: &str) -> bool {
+        let answers = |node: &NodeView| node.failure.as_ref().is_none_or(crate::ScrapeFailure::answered);
+        if !self.is_voter(voter) || self.node(voter).is_some_and(answers) {
+            return false;
+        }
+
+        let mut some_config_names_a_peer = false;
+        for (node, report) in self.reporting() {
+            let peers = &report.status.peers;
+            let is_configured = |member: &str| !node.facts.unconfigured_members.iter().any(|it| it == member);
+            let misses_voter = peers.iter().any(|peer| peer.node_id == voter && !peer.reachable);
+            if !misses_voter || is_configured(voter) {
+                return false;
+            }
+            some_config_names_a_peer |= peers.iter().any(|peer| is_configured(&peer.node_id));
+        }
+        some_config_names_a_peer
+    }
+
+    /// Whether an operator seems to be removing the voter, so that nobody should be told to start it. It is forgotten,
+    /// the others can do without it, and none of them has seen it fail: it said goodbye, or went before they started.
+    pub(crate) fn is_being_removed(&self, voter: &str) -> bool {
+        let said_goodbye = self.node(voter).is_some_and(|node| node.stopped_at.is_some());
+        let was_met = self.links.iter().any(|link| link.to == voter && link.last_contact_ms.is_some());
+        self.is_forgotten(voter) && self.quorum.is_met() && (said_goodbye || !was_met)
     }
 }
 
