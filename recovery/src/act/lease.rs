@@ -38,8 +38,8 @@ struct Grant {
 #[derive(Debug, Default)]
 pub struct Requests {
     grant: Option<Grant>,
-    /// Whether the last request failed because another daemon holds the lease.
-    is_held_by_other: bool,
+    /// The error with which the cluster answered the last request, if it did.
+    last_error: Option<ErrorCode>,
     /// The number of failed requests in a row.
     failures: u32,
 }
@@ -52,18 +52,21 @@ impl Requests {
         *self = Requests { grant, ..Requests::default() };
     }
 
-    /// Records a failed request. `is_held_by_other` means that another daemon holds the lease.
-    pub fn failed(&mut self, is_held_by_other: bool) {
-        self.is_held_by_other = is_held_by_other;
+    /// Records a failed request. `error` is the cluster's answer, if it gave one.
+    pub fn failed(&mut self, error: Option<ErrorCode>) {
+        self.last_error = error;
         self.failures = self.failures.saturating_add(1);
     }
 
     pub fn lease(&self, now_ms: u64) -> Lease {
-        match self.grant.filter(|held| now_ms < held.until_ms) {
-            Some(held) => Lease::Held(held.epoch),
-            None if self.is_held_by_other => Lease::Taken,
-            None if self.failures >= MAX_FAILURES => Lease::Unavailable,
-            None => Lease::Asked,
+        if let Some(held) = self.grant.filter(|held| now_ms < held.until_ms) {
+            return Lease::Held(held.epoch);
+        }
+        match self.last_error {
+            Some(ErrorCode::LeaseHeld) => Lease::Taken,
+            _ if self.failures < MAX_FAILURES => Lease::Asked,
+            Some(ErrorCode::Unauthorized | ErrorCode::Forbidden) => Lease::Refused,
+            _ => Lease::Unavailable,
         }
     }
 }
@@ -157,7 +160,7 @@ async fn keep(
             }
             Err(e) => {
                 tracing::debug!(error = %e, "no recovery lease");
-                requests.lock().failed(e.code() == Some(ErrorCode::LeaseHeld));
+                requests.lock().failed(e.code());
                 RETRY
             }
         };
@@ -176,4 +179,29 @@ async fn keep(
 async fn ask(client: &Client, holder: &str, ttl: Duration) -> Result<NamedLease, client::ClientError> {
     let request = NamedLeaseRequest { holder: holder.to_owned(), ttl_ms: ttl.as_millis() as u64 };
     client.post("/api/leases/recovery", &request, Repeat::Idempotent).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decide::preconditions::LeaseNeed;
+    use std::collections::BTreeSet;
+
+    fn after_failures(error: Option<ErrorCode>) -> Lease {
+        let mut requests = Requests::default();
+        (0..MAX_FAILURES).for_each(|_| requests.failed(error));
+        requests.lease(0)
+    }
+
+    #[test]
+    fn a_refused_token_and_a_lost_quorum_are_different_reasons_for_having_no_lease() {
+        assert_eq!(after_failures(Some(ErrorCode::LeaseHeld)), Lease::Taken);
+        assert_eq!(after_failures(Some(ErrorCode::Unauthorized)), Lease::Refused);
+        assert_eq!(after_failures(Some(ErrorCode::Forbidden)), Lease::Refused);
+        assert_eq!(after_failures(None), Lease::Unavailable);
+
+        let cases = [(Lease::Refused, true), (Lease::Unavailable, true), (Lease::Unavailable, false)];
+        let reasons = cases.map(|(lease, has_quorum)| LeaseNeed::Held.unmet(lease, has_quorum).unwrap());
+        assert_eq!(BTreeSet::from(reasons).len(), cases.len());
+    }
 }

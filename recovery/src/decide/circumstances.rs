@@ -153,6 +153,7 @@ impl Tracker {
             hazard: hazard.as_deref(),
             ambiguity: ambiguity.as_deref(),
             lease: round.lease,
+            has_quorum: round.observation.has_leader() && !round.observation.lacks_quorum(),
             continues_repair: has_taken_step
                 && plan.step().is_some_and(|step| step.action != Action::StartProcess),
             quorum: QuorumView { voters: &voters, healthy: &healthy },

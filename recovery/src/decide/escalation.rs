@@ -193,5 +193,5 @@ fn ends_by_itself(gate: Gate, lease: Lease) -> bool {
             | Gate::Cooldown
             | Gate::Confirmation
             | Gate::DryRun
-    ) || (gate == Gate::Lease && lease != Lease::Unavailable)
+    ) || (gate == Gate::Lease && !lease.is_out_of_reach())
 }

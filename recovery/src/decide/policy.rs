@@ -149,6 +149,8 @@ pub struct Circumstances<'a> {
     pub ambiguity: Option<&'a str>,
     /// The cluster's lease for repairs.
     pub lease: Lease,
+    /// Whether a majority of the voters follows a leader, and can store a write.
+    pub has_quorum: bool,
     /// True if the plan's step is a further step of a repair that has already begun, and so skips the cooldown. Never
     /// true for the start of a process.
     pub continues_repair: bool,
@@ -259,7 +261,7 @@ pub fn judge(plan: &Plan, policy: &Policy, circumstances: &Circumstances<'_>) ->
         return deny(Gate::Confirmation, why);
     }
     if !circumstances.dry_run
-        && let Some(why) = Preconditions::of(step).lease.unmet(circumstances.lease)
+        && let Some(why) = Preconditions::of(step).lease.unmet(circumstances.lease, circumstances.has_quorum)
     {
         return deny(Gate::Lease, why.into());
     }

@@ -121,18 +121,24 @@ impl Preconditions {
 
 impl LeaseNeed {
     /// Why the state of the lease does not allow the step. Returns `None` if it does.
-    pub const fn unmet(self, lease: Lease) -> Option<&'static str> {
+    pub const fn unmet(self, lease: Lease, has_quorum: bool) -> Option<&'static str> {
         match (self, lease) {
             (LeaseNeed::None, _)
             | (_, Lease::Held(_))
-            | (LeaseNeed::NotTaken, Lease::Asked | Lease::Unavailable)
-            | (LeaseNeed::HeldIfGranted, Lease::Unavailable) => None,
+            | (LeaseNeed::NotTaken, Lease::Asked | Lease::Unavailable | Lease::Refused)
+            | (LeaseNeed::HeldIfGranted, Lease::Unavailable | Lease::Refused) => None,
             (_, Lease::Asked) => Some("the cluster was asked for the lease `recovery`"),
             (_, Lease::Taken) => {
                 Some("another recovery daemon holds the lease `recovery` and repairs; this one watches")
             }
+            (_, Lease::Refused) => Some(
+                "the cluster refuses this daemon's token for the lease `recovery`, which needs the role operator",
+            ),
+            (_, Lease::Unavailable) if !has_quorum => {
+                Some("the cluster has no quorum, which it needs to grant the lease `recovery`")
+            }
             (_, Lease::Unavailable) => Some(
-                "the cluster gives no lease `recovery`: it has no leader, or does not take this daemon's token",
+                "this daemon's requests for the lease `recovery` fail, although the cluster has a quorum",
             ),
         }
     }

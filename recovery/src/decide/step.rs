@@ -361,9 +361,16 @@ pub enum Lease {
     Taken,
     /// The cluster can't grant the lease.
     Unavailable,
+    /// The cluster does not accept this daemon's token for it.
+    Refused,
 }
 
 impl Lease {
+    /// Whether this daemon keeps failing to get the lease, although no other daemon is known to hold it.
+    pub const fn is_out_of_reach(self) -> bool {
+        matches!(self, Lease::Unavailable | Lease::Refused)
+    }
+
     /// The epoch, while the lease is held.
     pub const fn epoch(self) -> Option<u64> {
         match self {

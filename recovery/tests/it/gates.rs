@@ -47,6 +47,7 @@ fn calm<'a>(history: &'a AttemptHistory, voters: &'a [String], healthy: &'a [Str
         hazard: None,
         ambiguity: None,
         lease: Lease::Asked,
+        has_quorum: true,
         continues_repair: false,
         quorum: QuorumView { voters, healthy },
         history,

@@ -103,13 +103,13 @@ fn rule_2_one_destructive_repair_at_a_time_and_only_with_the_lease() {
     daemon.policy.backup = false;
     assert_eq!(steps_of(&mut daemon, 1..30, two), ["restart the process of n3"]);
     refused(2, "a second node's state differs while one is being repaired", &daemon);
-    for lease in [Lease::Asked, Lease::Taken, Lease::Unavailable] {
+    for lease in [Lease::Asked, Lease::Taken, Lease::Unavailable, Lease::Refused] {
         let mut daemon = Daemon::repairing();
         daemon.lease = lease;
         assert!(steps_of(&mut daemon, 1..30, two).is_empty(), "{lease:?}");
         tell(2, &format!("a daemon without the lease: {lease:?}"), Gate::Lease.as_str());
         let pages = daemon.records.iter().any(|record| record.phase == Phase::NeedsPerson);
-        assert_eq!(pages, lease == Lease::Unavailable, "{lease:?}");
+        assert_eq!(pages, matches!(lease, Lease::Unavailable | Lease::Refused), "{lease:?}");
         // The other daemon is gone: this one takes over.
         daemon.lease = Lease::Held(8);
         assert!(!steps_of(&mut daemon, 30..40, two).is_empty(), "{lease:?}");

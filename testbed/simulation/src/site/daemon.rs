@@ -336,7 +336,7 @@ impl World {
                 }
                 None if now < call.asked_at + steps(REQUEST_LIMIT) => return,
                 reply => {
-                    mind.lease.failed(reply.is_some());
+                    mind.lease.failed(reply.map(|_| api::ErrorCode::LeaseHeld));
                     RETRY
                 }
             };
