@@ -14,6 +14,10 @@ const PLAIN_VARIABLES: [&str; 6] =
 pub(super) const MAX_ERROR_CHARS: usize = 200;
 /// The value of a variable, a header or an option with one of these in its name is a credential.
 const CREDENTIAL_NAMES: [&str; 6] = ["token", "secret", "passw", "key", "auth", "credential"];
+/// How the names of exceptions end, in the languages that write them in camel case.
+const EXCEPTION_ENDINGS: [&str; 6] = ["Error", "Exception", "Warning", "Violation", "Failure", "Interrupt"];
+/// Everything in a module with one of these names is an exception, as in `psycopg.errors.InvalidPassword`.
+const EXCEPTION_MODULES: [&str; 4] = ["errors", "exceptions", "Errors", "Exceptions"];
 /// A sequence of at least this many letters and digits is taken for a secret key, if it contains a digit.
 const KEY_CHARS: usize = 20;
 
@@ -56,6 +60,13 @@ impl Quoter {
         let mut follows_credential_name = false;
         let mut previous = "";
         for word in line.split_whitespace() {
+            // `KeyError:` introduces a message, and not the value of a key.
+            if names_exception(word) && !follows_credential_name {
+                shown.push(word.to_owned());
+                previous = "";
+                continue;
+            }
+
             let is_scheme =
                 ["bearer", "basic"].contains(&word.trim_matches(['"', '\'']).to_lowercase().as_str());
             let separator = word.match_indices(['=', ':']).find(|(at, _)| names_credential(&word[..*at]));
@@ -90,6 +101,20 @@ fn names_credential(name: &str) -> bool {
     CREDENTIAL_NAMES.iter().any(|part| name.contains(part))
 }
 
+/// Whether the word is an exception's name before its message, such as `KeyError:` or `Auth::TokenError:`.
+fn names_exception(word: &str) -> bool {
+    let Some(path) = word.trim_start_matches(['(', '[', '"', '\'']).strip_suffix(':') else { return false };
+    let path = path.replace("::", ".");
+    let parts = Vec::from_iter(path.split(['.', '\\', '$']));
+    let Some((name, modules)) = parts.split_last() else { return false };
+
+    let is_identifier = |part: &&str| part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    let is_type = parts.iter().all(is_identifier) && name.starts_with(|c: char| c.is_ascii_uppercase());
+    let ends_like_one = EXCEPTION_ENDINGS.iter().any(|ending| name.ends_with(ending));
+    let is_among_them = modules.last().is_some_and(|module| EXCEPTION_MODULES.contains(module));
+    is_type && (ends_like_one || is_among_them)
+}
+
 fn looks_like_key(word: &str) -> bool {
     let mut sequences = word.split(|c: char| !c.is_ascii_alphanumeric());
     sequences.any(|sequence| sequence.len() >= KEY_CHARS && sequence.contains(|c: char| c.is_ascii_digit()))
@@ -112,6 +137,25 @@ mod tests {
     }
 
     #[test]
+    fn the_name_of_an_exception_hides_nothing() {
+        for line in [
+            "KeyError: 'currency'",
+            "E KeyError: 'currency'",
+            "tokenize.TokenError: unexpected EOF",
+            "psycopg.errors.InvalidPassword: refused",
+            "ForeignKeyViolation: insert failed",
+            "Caused by: com.shop.Login$InvalidPasswordException: too short",
+            "org.springframework.OAuth2AuthenticationException: expired",
+            "System.Collections.Generic.KeyNotFoundException: absent",
+            "Auth::TokenError: expired",
+            r"App\Auth\TokenException: expired",
+            "failed (JsonWebTokenError: malformed)",
+        ] {
+            assert_eq!(Quoter::for_task("{}").quote(line), line);
+        }
+    }
+
+    #[test]
     fn the_error_shows_no_secret() {
         let config = json!({"env": {"LOGIN": "hunter2hunter2"}}).to_string();
         let line = "hunter2hunter2 was refused by https://ann:pw@mirror.test/x API_TOKEN=abc";
@@ -124,6 +168,15 @@ mod tests {
             "Authorization: Bearer QZX",
             "wrong password: QZX",
             "password = QZX",
+            "key: QZX",
+            "Key: QZX",
+            "api_key=QZX",
+            "KeyError=QZX",
+            "KeyError: api_key=QZX",
+            "TokenError: wrong token: QZX",
+            "password: QZXError:",
+            "token:QZXError:",
+            "errors.password: QZX",
             "login --token QZX failed",
             r#"{"user":"ann","secret":"QZX"}"#,
             "refused ghp_QZX4567890123456789012",
