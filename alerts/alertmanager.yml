@@ -83,6 +83,12 @@ route:
         - matchers:
             - alertname="HoldfastDrill"
           group_by: [cluster, drill, via]
+        # It may last for days. The daemon's alert waits for the monitor's, so that the two are one notification.
+        - matchers:
+            - alertname="HoldfastProjectRed"
+          group_by: [cluster, alertname, project]
+          group_wait: 75s
+          repeat_interval: 24h
         # Other incidents. One cause on several nodes is one incident.
         - matchers:
             - kind!=""
@@ -157,8 +163,12 @@ inhibit_rules:
   - source_matchers: [alertname=~"Holdfast.+", alertname!="HoldfastNeedsOperator", kind!=""]
     target_matchers: [alertname="HoldfastNeedsOperator"]
     equal: [cluster, kind, node, severity]
-  # What the daemon covers, for clusters without a monitor.
-  - source_matchers: [alertname="HoldfastNeedsOperator", severity="critical", &fault kind!~"recovery_.*|bad_report|worker_held"]
+  # The daemon's copy, which has no `job`. If it ended first, the other would be sent again.
+  - source_matchers: [alertname="HoldfastProjectRed", job!=""]
+    target_matchers: [alertname="HoldfastProjectRed", job=""]
+    equal: [cluster, project]
+  # What the daemon covers, for clusters without a monitor. An incident about work explains nothing about nodes.
+  - source_matchers: [alertname="HoldfastNeedsOperator", severity="critical", &fault kind!~"recovery_.*|bad_report|worker_held|unplaceable_tasks"]
     target_matchers: [alertname=~"Holdfast(NoLeader|InsufficientMembers|Write.*|NoWorkers)"]
     equal: [cluster]
   - source_matchers: [alertname="HoldfastNeedsOperator", *fault]
@@ -167,13 +177,17 @@ inhibit_rules:
   - source_matchers: [alertname="HoldfastNeedsOperator", *fault]
     target_matchers: [*node]
     equal: [cluster, node]
-  - source_matchers: [alertname="HoldfastNeedsOperator", kind="worker_held"]
+  # What an incident about work covers. None of these targets may be critical.
+  - source_matchers: [alertname=~"Holdfast(RunsAffected|NeedsOperator)", kind="worker_held"]
     target_matchers: [alertname=~"HoldfastWorker(Fails|Held)"]
     equal: [cluster]
   - source_matchers: [alertname=~"Holdfast(Diagnosed|NeedsOperator)", kind="unplaceable_tasks"]
     target_matchers: [alertname=~"Holdfast(TasksUnplaceable|NoWorkers)"]
     equal: [cluster]
-  # What either says of the daemon itself.
+  - source_matchers: [alertname=~"Holdfast(RunsAffected|NeedsOperator)", kind="unplaceable_tasks"]
+    target_matchers: [alertname=~"Holdfast(BacklogGrows|RunVerdictsBurn)"]
+    equal: [cluster]
+  # What the monitor or a daemon says of the daemon itself.
   - source_matchers: [alertname=~"Holdfast(Diagnosed|NeedsOperator)", kind=~"recovery_.*", node="", incident_severity=""]
     target_matchers: [alertname=~"HoldfastRecovery(Gone|Stalled|Halted)"]
     equal: [cluster]

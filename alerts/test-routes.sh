@@ -31,6 +31,8 @@ expect people alertname=HoldfastMonitorGone severity=warning job=holdfast-monito
 expect people alertname=HoldfastBackupTooOld severity=warning
 expect people-urgent alertname=HoldfastNeedsOperator severity=critical
 expect people alertname=HoldfastVersionsDiffer severity=info
+expect people alertname=HoldfastRunsAffected severity=warning kind=unplaceable_tasks
+expect people alertname=HoldfastProjectRed severity=warning project=shop
 # Incidents go by their severity, whether they span nodes or not.
 for kind in process_crash network_partition; do
     expect people alertname=HoldfastNeedsOperator severity=warning "kind=$kind"

@@ -12,8 +12,8 @@ groups:
   - name: holdfast-faults
     interval: 5s
     rules:
-      # Severity info is news. The kinds that are left out have alerts on the nodes' own metrics, but lost workers
-      # (critical unplaceable_tasks) are an outage.
+      # Severity info is news. The kinds that are left out have HoldfastRunsAffected, or alerts on the nodes' own
+      # metrics, but critical unplaceable_tasks, such as lost workers, is an outage.
       - record: incident:holdfast_open
         expr: |
           max by (cluster, job, node, kind, severity) (
@@ -52,6 +52,11 @@ groups:
             or
           last_over_time(incident:holdfast_unattended[1h])
 
+      # Incidents about work are kept apart, because their warnings must not wake a daemon or explain a node's alerts.
+      - record: incident:holdfast_work
+        expr: |
+          max by (cluster, job, kind) (holdfast_monitor_anomalies{severity!="info", kind=~"unplaceable_tasks|worker_held"})
+
       # The rule reads its own last result, so that the latest texts outlive the monitor.
       - record: incident:holdfast_text
         expr: |
@@ -59,7 +64,11 @@ groups:
             holdfast_monitor_incident > 0 or holdfast_monitor_evidence
           )
             or on (cluster, kind, node)
-          (incident:holdfast_text and on (cluster, kind, node) cluster_job_severity:holdfast_monitor_anomalies:last1h > 0)
+          (
+            incident:holdfast_text
+              and on (cluster, kind, node)
+            (cluster_job_severity:holdfast_monitor_anomalies:last1h > 0 or last_over_time(incident:holdfast_work[1h]) > 0)
+          )
 
       # Monitors that answer and have not stalled.
       - record: cluster:holdfast_monitors_watching
@@ -349,6 +358,31 @@ groups:
           description: *instruction
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastserviceoutage{{ end }}'
           dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident: *id
+          incident_url: *page
+
+      - alert: HoldfastRunsAffected
+        # Only causes without an alert of their own begin it: a worker that is proven bad has HoldfastWorkerFails. It then
+        # lasts as long as any incident of its kind, so that another cause or severity is no all-clear.
+        expr: |
+          last_over_time(incident:holdfast_work[1h]) > 0
+            and on (cluster, kind)
+          (
+            holdfast_monitor_open_incident{severity="warning", cause=~"runs_failing|tasks_failing|work_stalled|test_hangs|workers_differ"} == 1
+              or
+            (holdfast_monitor_open_incident{severity="warning", cause="bad_worker"} == 1 unless on (cluster) max_over_time(holdfast_workers_failing[2m]) > 0)
+              or
+            ALERTS{alertname="HoldfastRunsAffected", alertstate="firing"}
+          )
+        for: 15s
+        keep_firing_for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: *cause
+          description: *instruction
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrunsaffected{{ end }}'
+          dashboard_url: *overview
           incident: *id
           incident_url: *page
 

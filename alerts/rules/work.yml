@@ -113,3 +113,34 @@ groups:
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastworkerheld{{ end }}'
           dashboard_url: *waiting
           incident_url: *incident
+
+      # Only a monitor that sees a node can end it. Otherwise the rule keeps its own last result, until the monitor has been
+      # gone for a day: the cluster may no longer exist.
+      - record: project:holdfast_red
+        expr: |
+          group by (cluster, job, project, id, summary, evidence, instruction) (holdfast_monitor_red_project)
+            or on (cluster, project)
+          (
+            project:holdfast_red
+              and on (cluster) last_over_time(holdfast_monitor_nodes{state="reporting"}[1d])
+              unless on (cluster) holdfast_monitor_nodes{state="reporting"} > 0
+          )
+
+      - alert: HoldfastProjectRed
+        # The daemons send an alert of this name too. `job` tells the two apart, so that neither overwrites the other.
+        expr: |
+          group by (cluster, job, project) (project:holdfast_red)
+        # A monitor that has just started needs time to find it again.
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ printf "project:holdfast_red{cluster=%q, project=%q}" $labels.cluster $labels.project | query | sortByLabel "id" | first | label "summary" }}'
+          description: |-
+            {{ with printf "project:holdfast_red{cluster=%q, project=%q}" $labels.cluster $labels.project | query | sortByLabel "id" | first -}}
+            Evidence  {{ .Labels.evidence }}
+            Do this   {{ .Labels.instruction }}{{ end }}
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastprojectred{{ end }}'
+          dashboard_url: *waiting
+          incident: '{{ printf "project:holdfast_red{cluster=%q, project=%q}" $labels.cluster $labels.project | query | sortByLabel "id" | first | label "id" }}'
+          incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "project:holdfast_red{cluster=%q, project=%q}" $labels.cluster $labels.project | query | sortByLabel "id" | first | label "id" }}/{{ urlquery . }}{{ end }}{{ end }}'

@@ -1386,3 +1386,92 @@ tests:
         expr: 'count(ALERTS{severity="critical", alertstate="firing"})'
         exp_samples:
           - {labels: '{}', value: 2}
+
+  - name: 'HoldfastRunsAffected: it has the texts of the incident, which outlive the monitor'
+    interval: 15s
+    external_labels:
+      cluster_view: https://monitor.example.com
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="old", kind="unplaceable_tasks", severity="warning"}'
+        values: '1x7 stale'
+      - series: 'holdfast_monitor_open_incident{cluster="c1", kind="unplaceable_tasks", cause="runs_failing", severity="warning"}'
+        values: '1x7 stale'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="unplaceable_tasks", cause="runs_failing", id="runs-7", summary="Runs fail.", impact="No verdicts.", next_step="Install Python."}'
+        values: '1x7 stale'
+      - series: 'holdfast_monitor_evidence{cluster="c1", kind="unplaceable_tasks", evidence="python3.12 was not found"}'
+        values: '1x7 stale'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="new", kind="unplaceable_tasks", severity="warning"}'
+        values: '_x40 0x8'
+    alert_rule_test:
+      - eval_time: 10s
+        alertname: HoldfastRunsAffected
+        exp_alerts: []
+      - eval_time: 15s
+        alertname: HoldfastRunsAffected
+        exp_alerts: &runs_affected
+          - exp_labels: {cluster: c1, job: monitor, kind: unplaceable_tasks, severity: warning}
+            exp_annotations:
+              summary: 'Runs fail. No verdicts.'
+              description: "Impact    No verdicts.\nEvidence  python3.12 was not found\nDo this   Install Python."
+              incident: runs-7
+              incident_url: https://monitor.example.com/incidents/runs-7
+              dashboard_url: ''
+              runbook_url: ''
+      - eval_time: 9m
+        alertname: HoldfastRunsAffected
+        exp_alerts: *runs_affected
+      - eval_time: 11m30s
+        alertname: HoldfastRunsAffected
+        exp_alerts: []
+
+  - name: 'HoldfastRunsAffected: it leaves other alerts their incidents, and neither wakes a daemon nor covers an outage'
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_monitor_anomalies{cluster="failing", kind="unplaceable_tasks", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_open_incident{cluster="failing", kind="unplaceable_tasks", cause="tasks_failing", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_round_duration_seconds_count{cluster="failing"}', values: '1+60x2'}
+      - {series: 'holdfast_monitor_anomalies{cluster="stalled", kind="unplaceable_tasks", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_open_incident{cluster="stalled", kind="unplaceable_tasks", cause="work_stalled", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_anomalies{cluster="hung", kind="unplaceable_tasks", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_open_incident{cluster="hung", kind="unplaceable_tasks", cause="test_hangs", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_anomalies{cluster="unproven", kind="worker_held", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_open_incident{cluster="unproven", kind="worker_held", cause="bad_worker", severity="warning"}', values: '1x2'}
+      # The proof ends before the incident does.
+      - {series: 'holdfast_workers_failing{cluster="proven", worker="anna"}', values: '5 stale'}
+      - {series: 'holdfast_monitor_anomalies{cluster="proven", kind="worker_held", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_open_incident{cluster="proven", kind="worker_held", cause="bad_worker", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_anomalies{cluster="label", kind="unplaceable_tasks", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_open_incident{cluster="label", kind="unplaceable_tasks", cause="unplaceable_tasks", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_anomalies{cluster="taken", kind="unplaceable_tasks", severity="warning"}', values: '1x2'}
+      - {series: 'holdfast_monitor_open_incident{cluster="taken", kind="unplaceable_tasks", cause="runs_failing", severity="warning"}', values: '0x2'}
+    promql_expr_test:
+      - eval_time: 110s
+        expr: 'count by (cluster, alertname) (ALERTS)'
+        exp_samples:
+          - {labels: '{cluster="failing", alertname="HoldfastRunsAffected"}', value: 1}
+          - {labels: '{cluster="stalled", alertname="HoldfastRunsAffected"}', value: 1}
+          - {labels: '{cluster="hung", alertname="HoldfastRunsAffected"}', value: 1}
+          - {labels: '{cluster="unproven", alertname="HoldfastRunsAffected"}', value: 1}
+
+  - name: 'HoldfastRunsAffected: no all-clear when the worker is proven bad, or the incident turns critical'
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_monitor_anomalies{cluster="c1", kind="worker_held", severity="warning"}', values: '1x4 0x2'}
+      - {series: 'holdfast_monitor_open_incident{cluster="c1", kind="worker_held", cause="workers_differ", severity="warning"}', values: '1 stale'}
+      - {series: 'holdfast_monitor_open_incident{cluster="c1", kind="worker_held", cause="bad_worker", severity="warning"}', values: '_ 1x3 stale'}
+      - {series: 'holdfast_workers_failing{cluster="c1", worker="anna"}', values: '_ 5x3 stale'}
+      - {series: 'holdfast_monitor_anomalies{cluster="c2", kind="unplaceable_tasks", severity="warning"}', values: '1 0x5'}
+      - {series: 'holdfast_monitor_anomalies{cluster="c2", kind="unplaceable_tasks", severity="critical"}', values: '_ 1x3 0x2'}
+      - {series: 'holdfast_monitor_open_incident{cluster="c2", kind="unplaceable_tasks", cause="runs_failing", severity="warning"}', values: '1 stale'}
+      - {series: 'holdfast_monitor_open_incident{cluster="c2", kind="unplaceable_tasks", cause="runs_failing", severity="critical"}', values: '_ 1x3 stale'}
+    promql_expr_test:
+      # The warning must not outlast the outage's alert, which inhibits it.
+      - eval_time: 5m55s
+        expr: 'count by (cluster, alertname) (ALERTS{alertstate="firing", severity!="info"})'
+        exp_samples:
+          - {labels: '{cluster="c1", alertname="HoldfastRunsAffected"}', value: 1}
+          - {labels: '{cluster="c2", alertname="HoldfastRunsAffected"}', value: 1}
+          - {labels: '{cluster="c2", alertname="HoldfastServiceOutage"}', value: 1}
+      - eval_time: 6m
+        expr: 'ALERTS{severity!="info"}'
+        exp_samples: []

@@ -247,3 +247,51 @@ tests:
         exp_samples:
           - labels: '{cluster="c1", job="coordinator"}'
             value: 0.1
+
+  - name: 'HoldfastProjectRed: one alert for each project, whose texts change and outlive the monitor'
+    interval: 1m
+    external_labels:
+      cluster_view: https://monitor.example.com
+    input_series:
+      - series: 'holdfast_monitor_red_project{cluster="c1", job="monitor", project="@a \"b\"", id="red#7", summary="Main is red.", evidence="3 commits", instruction="Look."}'
+        values: '_ 1 stale'
+      - series: 'holdfast_monitor_red_project{cluster="c1", job="monitor", project="@a \"b\"", id="red#7", summary="Main is red.", evidence="4 commits", instruction="Look."}'
+        values: '_ _ 1 stale'
+      - series: 'holdfast_monitor_red_project{cluster="c1", job="monitor", project="shop", id="red-8", summary="Runs fail.", evidence="429", instruction="Wait."}'
+        values: '_ 1 1 stale _x117 1 1 stale'
+      # The monitor dies, and comes back blind. Once it sees the nodes, it needs a minute to find that shop is still red.
+      - series: 'holdfast_monitor_nodes{cluster="c1", job="monitor", state="reporting"}'
+        values: '3 3 3 stale _x106 0x9 3x9'
+    alert_rule_test:
+      - eval_time: 30s
+        alertname: HoldfastProjectRed
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: HoldfastProjectRed
+        exp_alerts: &both
+          - exp_labels: {cluster: c1, job: monitor, project: '@a "b"', severity: warning}
+            exp_annotations:
+              summary: 'Main is red.'
+              description: "Evidence  4 commits\nDo this   Look."
+              incident: 'red#7'
+              incident_url: https://monitor.example.com/incidents/red%237
+              dashboard_url: ''
+              runbook_url: ''
+          - &shop
+            exp_labels: {cluster: c1, job: monitor, project: shop, severity: warning}
+            exp_annotations:
+              summary: 'Runs fail.'
+              description: "Evidence  429\nDo this   Wait."
+              incident: red-8
+              incident_url: https://monitor.example.com/incidents/red-8
+              dashboard_url: ''
+              runbook_url: ''
+      - eval_time: 120m45s
+        alertname: HoldfastProjectRed
+        exp_alerts: *both
+      - eval_time: 123m
+        alertname: HoldfastProjectRed
+        exp_alerts: [*shop]
+      - eval_time: 126m
+        alertname: HoldfastProjectRed
+        exp_alerts: []

@@ -426,13 +426,20 @@ spec:
             )
               or
             last_over_time(incident:holdfast_unattended[1h])
+        - record: incident:holdfast_work
+          expr: |
+            max by (cluster, job, kind) (holdfast_monitor_anomalies{severity!="info", kind=~"unplaceable_tasks|worker_held"})
         - record: incident:holdfast_text
           expr: |
             max by (cluster, kind, node, cause, instruction, evidence, id, summary, impact, repair, next_step, stops_service, changed) (
               holdfast_monitor_incident > 0 or holdfast_monitor_evidence
             )
               or on (cluster, kind, node)
-            (incident:holdfast_text and on (cluster, kind, node) cluster_job_severity:holdfast_monitor_anomalies:last1h > 0)
+            (
+              incident:holdfast_text
+                and on (cluster, kind, node)
+              (cluster_job_severity:holdfast_monitor_anomalies:last1h > 0 or last_over_time(incident:holdfast_work[1h]) > 0)
+            )
         - record: cluster:holdfast_monitors_watching
           expr: |
             count by (cluster) (
@@ -693,6 +700,28 @@ spec:
             description: *instruction
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastserviceoutage{{ end }}'
             dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+            incident: *id
+            incident_url: *page
+        - alert: HoldfastRunsAffected
+          expr: |
+            last_over_time(incident:holdfast_work[1h]) > 0
+              and on (cluster, kind)
+            (
+              holdfast_monitor_open_incident{severity="warning", cause=~"runs_failing|tasks_failing|work_stalled|test_hangs|workers_differ"} == 1
+                or
+              (holdfast_monitor_open_incident{severity="warning", cause="bad_worker"} == 1 unless on (cluster) max_over_time(holdfast_workers_failing[2m]) > 0)
+                or
+              ALERTS{alertname="HoldfastRunsAffected", alertstate="firing"}
+            )
+          for: 15s
+          keep_firing_for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: *cause
+            description: *instruction
+            runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrunsaffected{{ end }}'
+            dashboard_url: *overview
             incident: *id
             incident_url: *page
         - alert: HoldfastRecoveryDown
@@ -1600,3 +1629,28 @@ spec:
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastworkerheld{{ end }}'
             dashboard_url: *waiting
             incident_url: *incident
+        - record: project:holdfast_red
+          expr: |
+            group by (cluster, job, project, id, summary, evidence, instruction) (holdfast_monitor_red_project)
+              or on (cluster, project)
+            (
+              project:holdfast_red
+                and on (cluster) last_over_time(holdfast_monitor_nodes{state="reporting"}[1d])
+                unless on (cluster) holdfast_monitor_nodes{state="reporting"} > 0
+            )
+        - alert: HoldfastProjectRed
+          expr: |
+            group by (cluster, job, project) (project:holdfast_red)
+          keep_firing_for: 2m
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ printf "project:holdfast_red{cluster=%q, project=%q}" $labels.cluster $labels.project | query | sortByLabel "id" | first | label "summary" }}'
+            description: |-
+              {{ with printf "project:holdfast_red{cluster=%q, project=%q}" $labels.cluster $labels.project | query | sortByLabel "id" | first -}}
+              Evidence  {{ .Labels.evidence }}
+              Do this   {{ .Labels.instruction }}{{ end }}
+            runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastprojectred{{ end }}'
+            dashboard_url: *waiting
+            incident: '{{ printf "project:holdfast_red{cluster=%q, project=%q}" $labels.cluster $labels.project | query | sortByLabel "id" | first | label "id" }}'
+            incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "project:holdfast_red{cluster=%q, project=%q}" $labels.cluster $labels.project | query | sortByLabel "id" | first | label "id" }}/{{ urlquery . }}{{ end }}{{ end }}'

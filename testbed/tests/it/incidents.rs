@@ -111,6 +111,19 @@ const CAUSES: &[&[&str]] = &[
     &["!ProcessCrash critical a process_crash", "ProcessCrash warning a process_crash"],
     &["!RecoveryDown warning - recovery_down", "Diagnosed warning - recovery_down", "RecoveryGone warning"],
     &["!NeedsOperator critical - recovery_halted", "RecoveryHalted critical"],
+    // Runs suffer, and the monitor and the daemon both say so.
+    &[
+        "!RunsAffected warning - unplaceable_tasks",
+        "NeedsOperator warning - unplaceable_tasks",
+        "RunVerdictsBurn warning",
+    ],
+    &["!RunsAffected warning - worker_held", "NeedsOperator warning - worker_held", "WorkerFails warning"],
+    &["!ServiceOutage critical - unplaceable_tasks", "RunsAffected warning - unplaceable_tasks"],
+    &["!RunsAffected warning - unplaceable_tasks", "!NeedsOperator critical - unplaceable_tasks"],
+    // A warning about work hides nothing about nodes, even if their alerts name none.
+    &["!NeedsOperator warning - unplaceable_tasks", "!DiskAtFloor critical"],
+    &["!NeedsOperator warning - unplaceable_tasks", "!MembersDown warning"],
+    &["!ProjectRed warning", "!RunsAffected warning - unplaceable_tasks", "!MembersDown warning"],
 ];
 
 /// The labels of an alert, and for `Diagnosed` those of each alert that the rule sends with it.
