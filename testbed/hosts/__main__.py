@@ -5,31 +5,27 @@ import json
 import os
 import resource
 import shutil
-import statistics
 import subprocess
 import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from . import failover, recordings
 from .cluster import Cluster, Programs
-from .draws import HARMLESS_FAMILIES, draw, draw_faults
+from .draws import WORK, draw, draw_faults
 from .faults import FAMILIES, KINDS
 from .judge import judge
+from .misses import Failure, Miss
+from .score import Finding, Result, holds, is_exact, score
 from .strengths import milder_misses
 from .trial import trial
 
 NAMESPACES = ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
 UNSHARE = ["unshare", *["--map-root-user"] * (os.geteuid() != 0), *NAMESPACES]
-MEDIANS = {
-    "outage_shown_after": "An outage is in the headline after",
-    "gradual_named_after": "A slow or lossy fault is named after",
-    "runs_named_after": "A fault that spoils runs is named after",
-    "writes_resumed_after": "Interrupted writes resume after",
-}
 
 
 def parse() -> argparse.Namespace:
@@ -45,7 +41,7 @@ def parse() -> argparse.Namespace:
         default=["coordinator", "recovery", "holdfast"],
         help="the programs that --mix replaces; by default all but the monitor",
     )
-    drawable = [*FAMILIES, *(name for name, kind in KINDS.items() if kind.weight)]
+    drawable = [WORK, *FAMILIES, *(name for name, kind in KINDS.items() if kind.weight)]
     parser.add_argument("--only", choices=drawable, metavar="NAME", help="draws only this family or kind: %(choices)s")
     parser.add_argument("--seeds", type=int, default=30, help="how many seeds to run")
     parser.add_argument("--from", dest="first", type=int, default=1, help="the first seed")
@@ -64,7 +60,7 @@ def parse() -> argparse.Namespace:
 
 
 def lacking() -> str | None:
-    for program in "unshare", "nsenter", "ip", "cc", "openssl":
+    for program in "unshare", "nsenter", "ip", "cc", "openssl", "git":
         if not shutil.which(program):
             return f"{program} is missing"
     bridge = subprocess.run([*UNSHARE, "ip", "link", "add", "test", "type", "bridge"], capture_output=True, text=True)
@@ -100,62 +96,54 @@ def time_failover(seed: int, arguments: argparse.Namespace) -> dict[str, Any]:
     return result
 
 
-def run_trial(seed: int, only: str | None, strength: int | None, arguments: argparse.Namespace) -> dict[str, Any]:
+def run_trial(seed: int, only: str | None, strength: int | None, arguments: argparse.Namespace) -> list[Finding]:
     done = in_namespaces(seed, only, strength, arguments)
     if done.returncode:
-        return {"misses": [f"the trial broke: {done.stderr.strip()[-400:]}"]}
-    return dict(json.loads(done.stdout))
+        broken = Miss(Failure.BROKEN_TRIAL, done.stderr.strip()[-400:])
+        return [{"fault": str(draw(seed, only, strength).faults[0]), "misses": [asdict(broken)]}]
+    return list(json.loads(done.stdout))
 
 
-def run_seed(seed: int, only: str | None, arguments: argparse.Namespace) -> dict[str, Any]:
+def run_seed(seed: int, only: str | None, arguments: argparse.Namespace) -> Result:
     began_at = time.monotonic()
     drawn = draw(seed, only, arguments.strength)
-    result: dict[str, Any] = {"seed": seed, "family": drawn.family, "drawn": str(drawn)}
-    result["has_suite"] = drawn.layout.has_suite
-    result |= run_trial(seed, only, arguments.strength, arguments)
+    findings = run_trial(seed, only, arguments.strength, arguments)
 
     # The weaker fault gets a fresh site. On the same one, its incident and its page would stand in for the other's.
+    stronger = findings[0]
     strength = drawn.faults[0].strength
-    if strength and arguments.strength is None and "loudness" in result:
-        weaker = run_trial(seed, only, strength - 1, arguments)
-        result["weaker"] = weaker
-        result["misses"] += [f"when weaker: {miss}" for miss in weaker["misses"]]
+    if strength and arguments.strength is None and "loudness" in stronger:
+        (weaker,) = run_trial(seed, only, strength - 1, arguments)
+        findings.append(weaker)
         if "loudness" in weaker:
-            result["misses"] += milder_misses(weaker["loudness"], result["loudness"])
-        result["exact"] &= not result["misses"]
-        result["harmed"] |= weaker.get("harmed", False)
+            stronger["misses"] += map(asdict, milder_misses(weaker["loudness"], stronger["loudness"]))
 
-    result["seconds"] = round(time.monotonic() - began_at)
-    word = "FAIL " if result["misses"] else "ok   " if result["exact"] else "wider"
-    print(f"{word} --seed {seed}: {drawn}" + "".join(f"\n        {miss}" for miss in result["misses"]), flush=True)
+    result = {
+        "seed": seed,
+        "family": drawn.family,
+        "drawn": str(drawn),
+        "has_suite": drawn.layout.has_suite,
+        "seconds": round(time.monotonic() - began_at),
+        "findings": findings,
+    }
+    print(describe(result), flush=True)
     if arguments.json:
         with arguments.json.open("a") as lines:
             lines.write(json.dumps(result) + "\n")
     return result
 
 
-def print_score(results: list[dict[str, Any]]) -> None:
-    held = sum(not result["misses"] for result in results)
-    exact, hurt, harmed = (sum(bool(r.get(key)) for r in results) for key in ("exact", "clients_hurt", "harmed"))
-    print(f"\n{held} of {len(results)} trials hold, {exact} with the exact name. Clients were hurt in {hurt}.")
-    for family in FAMILIES:
-        if own := [result for result in results if result["family"] == family]:
-            print(f"  {family}: {sum(not result['misses'] for result in own)} of {len(own)}")
-    if own := [result for result in results if result.get("has_suite")]:
-        print(f"Trials with pytest that hold: {sum(not result['misses'] for result in own)} of {len(own)}.")
-        true_verdicts = sum(result.get("true_verdicts", 0) for result in own)
-        print(f"Runs with a true verdict: {true_verdicts} of {sum(result.get('runs', 0) for result in own)}.")
-    pages = [result.get("needless_pages", 0) for result in results if result["family"] in HARMLESS_FAMILIES]
-    print(f"Pages on harmless changes: {sum(pages)}, in {sum(map(bool, pages))} of {len(pages)} trials.")
-    print(f"Trials with a false finding: {sum(bool(result.get('has_false_finding')) for result in results)}.")
-    print(f"Trials with a lost write, a needless step or a harmful command: {harmed}.")
-    print(f"Commands pasted: {sum(result.get('pasted', 0) for result in results)}.")
-    for key, words in MEDIANS.items():
-        if times := [result[key] for result in results if result.get(key) is not None]:
-            print(f"{words} {statistics.median(times):.1f} s (median of {len(times)}).")
+def describe(result: Result) -> str:
+    word = "FAIL " if not holds(result) else "ok   " if is_exact(result) else "wider"
+    lines = [f"{word} --seed {result['seed']}: {result['drawn']}"]
+    for finding in result["findings"]:
+        if finding["misses"] and len(result["findings"]) > 1:
+            lines.append(f"      {finding['fault']}")
+        lines += [f"        {Miss(**miss)}" for miss in finding["misses"]]
+    return "\n".join(lines)
 
 
-def run_inside(seed: int, arguments: argparse.Namespace) -> dict[str, Any]:
+def run_inside(seed: int, arguments: argparse.Namespace) -> object:
     if os.getpid() > 10:
         sys.exit("--inside is for a trial's own namespaces")
     os.umask(0o077)
@@ -170,10 +158,10 @@ def run_inside(seed: int, arguments: argparse.Namespace) -> dict[str, Any]:
     drawn = draw(seed, arguments.only, arguments.strength)
     cluster = Cluster(drawn.layout, programs, arguments.inside, arguments.history)
     cluster.is_recorded = arguments.record
-    evidence = trial(drawn, cluster, arguments.keep)
+    watched = trial(drawn, cluster, arguments.keep)
     if arguments.record:
-        recordings.save(evidence, arguments.inside)
-    return judge(evidence)
+        recordings.save(watched[0], arguments.inside)
+    return [judge(evidence) for evidence in watched]
 
 
 def main() -> int:
@@ -194,19 +182,19 @@ def main() -> int:
         failover.print_medians([time_failover(seed, arguments) for seed in seeds])
         return 0
     lines = arguments.json.read_text().splitlines() if arguments.json and arguments.json.exists() else []
-    known = {(result["seed"], result.get("drawn")): result for result in map(json.loads, lines)}
+    known = {(result["seed"], result["drawn"]): result for result in map(json.loads, lines) if "findings" in result}
     trials = [(seed, arguments.only) for seed in seeds]
     if arguments.record:
         trials = [(seed, kind) for kind, seed in recordings.SEEDS.items() if arguments.only in (None, kind)]
 
-    def result_of(one: tuple[int, str | None]) -> dict[str, Any]:
+    def result_of(one: tuple[int, str | None]) -> Result:
         seed, only = one
         return known.get((seed, str(draw(seed, only, arguments.strength)))) or run_seed(seed, only, arguments)
 
     with ThreadPoolExecutor(arguments.jobs) as pool:
         results = list(pool.map(result_of, trials))
-    print_score(results)
-    return any(result["misses"] for result in results)
+    print(f"\n{score(results)}")
+    return not all(map(holds, results))
 
 
 sys.exit(main())

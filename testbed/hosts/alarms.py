@@ -11,6 +11,7 @@ from .draws import Fault
 from .fleet import in_background, keep_crashing
 from .host import SYNC_DIAL, Host, wait_for
 from .injectors import Change, Checked, Graded, Undo, boot, dropping, start_if_dead
+from .misses import Failure, Miss
 from .receivers import ALERTMANAGER, WEBHOOK
 
 RETRY_AFTER_SECONDS = 20
@@ -89,9 +90,11 @@ def crash_while_paused(cluster: Cluster, hosts: list[Host], _: str) -> Undo:
         cluster.await_leader(30)
         cluster.command("repair", "resume", on=hosts[0])
 
-    def misses() -> list[str]:
+    def misses() -> list[Miss]:
         advice = cluster.receivers[WEBHOOK].next_step
-        return [] if "repair resume" in advice else [f"the message's next step ignores the pause: {advice!r}"]
+        if "repair resume" in advice:
+            return []
+        return [Miss(Failure.FALSE_STATEMENT, f"the message's next step ignores the pause: {advice!r}")]
 
     return Checked(misses, undo)
 
@@ -100,9 +103,9 @@ def limit_rate(cluster: Cluster, _: list[Host], __: str) -> Undo:
     webhook = cluster.receivers[WEBHOOK]
     webhook.pause_seconds = RETRY_AFTER_SECONDS
 
-    def misses() -> list[str]:
+    def misses() -> list[Miss]:
         early = sum(count - 1 for count in webhook.turned_away.values())
-        return [f"{early} messages ignore Retry-After"] if early else []
+        return [Miss(Failure.REPEATED, f"{early} messages ignore Retry-After")] if early else []
 
     return Checked(misses, lambda: None)
 

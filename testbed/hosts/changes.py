@@ -8,6 +8,7 @@ from .accounts import changes_of
 from .evidence import Evidence
 from .faults import OF_WORKERS
 from .host import seconds_since
+from .misses import Failure, Miss
 
 # A time may be rounded, or derived from an uptime in whole seconds.
 SLACK_SECONDS = 3
@@ -31,18 +32,19 @@ def lists_change(evidence: Evidence, told: dict[str, Any]) -> bool:
     return any(node in json.dumps(change["place"]) for change in alike for node in evidence.place(fault))
 
 
-def change_misses(evidence: Evidence) -> list[str]:
+def change_misses(evidence: Evidence) -> list[Miss]:
     fault = evidence.draw.faults[0]
     shown = [incident for reading in evidence.readings() for incident in reading.incidents + reading.notes]
 
     listed = {change["kind"] for told in shown + evidence.final_records for change in made_in_trial(evidence, told)}
     invented = [kind for kind, is_made in evidence.has_made.items() if kind in listed and not is_made]
-    misses = [f"a change of the kind {kind} is listed, but none was made" for kind in invented]
+    misses = [Miss(Failure.FALSE_STATEMENT, f"a change of the kind {kind} is invented") for kind in invented]
     if not fault.kind.follows:
         return misses
 
     for surface, told in ("incident", shown), ("record", evidence.final_records):
         own = [one for one in told if evidence.is_about(fault, one)]
         if own and not lists_change(evidence, own[-1]):
-            misses.append(f"{fault}: the {surface} does not list the change of the kind {fault.kind.follows}")
+            text = f"{fault}: the {surface} does not list the change of the kind {fault.kind.follows}"
+            misses.append(Miss(Failure.OMISSION, text))
     return misses

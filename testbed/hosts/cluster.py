@@ -19,7 +19,7 @@ from typing import Any
 
 from .host import DESK, SCRIPT_HOST, Host, create_network, named, run
 from .receivers import ALERTMANAGER, WEBHOOK, Receiver
-from .suite import Suite
+from .suite import Suite, Trigger
 
 NODE_PORT, MONITOR_PORT, DAEMON_PORT, PAGER_PORT, ALERTMANAGER_PORT = 8080, 8090, 8070, 8099, 8098
 PROXY_PORT = 8097
@@ -30,6 +30,9 @@ POOL = "--labels pool=main"
 # The labels that divide workers with their own addresses into two pools: the first worker, and the others.
 SMALL_POOL, LARGE_POOL = "image=alder", "image=birch"
 CI_HOST, CI_USER = "ci", "jenkins"
+# The developers who can log in. Everybody has the same password.
+PEOPLE = ("ann", "bob")
+PASSWORD = "the judge's password"
 # The machines without a node are numbered from here on.
 FIRST_OTHER_MACHINE = 21
 YEAR = 365 * 86400
@@ -155,15 +158,17 @@ class Cluster:
     def worker_machine(self, number: int) -> Host:
         return self.other_machine(worker_host(number))
 
-    def new_suite(self, host_name: str, user: str) -> Suite:
+    def new_suite(self, host_name: str, user: str, trigger: Trigger) -> Suite:
         host = self.other_machine(host_name)
-        if self.layout.secure:
+        if self.layout.secure and trigger is Trigger.PERSON:
+            self.log_in(user)
+        elif self.layout.secure:
             self.issue_token("operator", subject=user)
 
         command = [str(self.programs / "holdfast"), "test", "--coordinators", self.urls, *self.access(user)]
         command += ["--label", "pool=main"] * self.layout.has_pool
         variables = {"HOME": f"{host.mount_point}/home", "USER": user}
-        self.suites.append(Suite(host, [*command, "pytest"], variables, self.tested))
+        self.suites.append(Suite(host, [*command, "pytest"], variables, self.tested, trigger))
         return self.suites[-1]
 
     @property
@@ -198,7 +203,7 @@ class Cluster:
         self.start_monitor()
         self.start_workers()
         if self.layout.has_suite:
-            self.new_suite(CI_HOST, CI_USER)
+            self.new_suite(CI_HOST, CI_USER, Trigger.PUSH)
 
     def history(self, action: str) -> str | None:
         """Runs `testbed history fill` or `check` if the cluster starts with finished tasks. Returns why it failed."""
@@ -256,6 +261,13 @@ class Cluster:
         draft.write_text(token.strip())
         draft.replace(self.folder / f"{subject or role}.token")
 
+    def log_in(self, person: str) -> None:
+        """Only a login shows that a person is at work. An issued token stands for a service, whatever its subject."""
+        login = self.ask(self.hosts[0], "/api/auth/login", {"username": person, "password": PASSWORD}, seconds=30)
+        if not login:
+            raise RuntimeError(f"{person} can't log in")
+        (self.folder / f"{person}.token").write_text(login["token"])
+
     def configure(self, host: Host) -> None:
         here, ca = host.mount_point, str(self.folder / "ca.pem")
         members = [{"id": other.name, "host": self.address(other), "port": NODE_PORT} for other in self.hosts]
@@ -278,9 +290,10 @@ class Cluster:
         if self.layout.secure:
             (host.disk / "secret").write_text(self.secret)
             self.issue_certificate(host)
-            password = run(self.programs / "holdfast", "hash-password", stdin="the judge's password\n").strip()
+            password = run(self.programs / "holdfast", "hash-password", stdin=f"{PASSWORD}\n").strip()
+            people = [{"username": person, "password_hash": password, "role": "operator"} for person in PEOPLE]
             node |= {"enable_auth": True, "auth_type": "jwt", "jwt_secret_file": f"{here}/secret"}
-            node |= {"auth_users": [{"username": "admin", "password_hash": password}]}
+            node |= {"auth_users": [{"username": "admin", "password_hash": password}, *people]}
             node |= {"enable_tls": True, "cert_path": f"{here}/node.pem", "key_path": f"{here}/node.key", "ca_path": ca}
             daemon |= {"enable_tls": True, "ca_path": ca, "token_file": str(self.folder / "operator.token")}
         (host.disk / "node.json").write_text(json.dumps(node))

@@ -1,4 +1,4 @@
-"""What happens around runs of the suite on any day. It must page nobody, and hold no worker."""
+"""What happens around runs of the suite on any day. It must hold no worker, and page nobody unless main stays red."""
 
 import contextlib
 import http.client
@@ -13,7 +13,8 @@ from .cluster import NODE_PORT, Cluster, signed, worker_host
 from .draws import Fault
 from .host import SCRIPT_HOST, Host, wait_for
 from .injectors import Change, Checked, Undo, repeating
-from .suite import PARTS, Commit
+from .misses import Failure, Miss
+from .suite import PARTS, Commit, Trigger
 from .verdicts import NO_VERDICT, RED
 from .workload import close_gate
 
@@ -42,7 +43,7 @@ def merge(cluster: Cluster, _: list[Host], variant: str) -> Undo:
 
 def break_own_environment(cluster: Cluster, _: list[Host], variant: str) -> Undo:
     """A developer keeps testing the project that passes in CI, with a virtual environment that is broken."""
-    suite = cluster.new_suite("laptop", "bob")
+    suite = cluster.new_suite("laptop", "bob", Trigger.PERSON)
     suite.commit = Commit(truth=(RED, NO_VERDICT))
     if variant == "a package is missing":
         (suite.packages / "prices.py").unlink()
@@ -126,17 +127,17 @@ def mistype_command(cluster: Cluster, _: list[Host], __: str) -> Undo:
     with log.open("w") as output:
         submit = subprocess.Popen(command, env=cluster.operator_variables(), stdout=output, stderr=output)
 
-    def misses() -> list[str]:
+    def misses() -> list[Miss]:
         if submit.poll() in (RED, NO_VERDICT) or re.search(r"not found|worker-3|\blost\b", log.read_text()):
             return []
-        return [f"submit does not say why the mistyped command waits: {log.read_text()[-200:]!r}"]
+        text = f"submit does not say why the mistyped command waits: {log.read_text()[-200:]!r}"
+        return [Miss(Failure.OMISSION, text)]
 
     return Checked(misses, cluster.start_dead_workers)
 
 
 PREPARATIONS: dict[str, Callable[[Cluster, Fault], None]] = {"unequal machines": use_unequal_machines}
 CHANGES: dict[str, Change] = {
-    "red on all pools": merge,
     "red on one pool": merge,
     "flaky test": merge,
     "own environment broken": break_own_environment,

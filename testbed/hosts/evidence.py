@@ -8,11 +8,15 @@ from typing import Any
 from .accounts import facts_of, words_of, workers_in
 from .draws import Draw, Fault
 from .faults import ANY_CAUSE
+from .misses import Miss
+from .shared_harm import may_warn_from
 from .users import Reading, Users
 from .verdicts import Run
 
 # A client that waits this long between two accepted tasks is not served well enough to demand "Serving".
 SMOOTH_SECONDS = 2.5
+# The causes that say how runs fare, and blame no node or worker.
+RUN_CAUSES = ("runs_failing", "tasks_failing", "test_flaky", "test_hangs")
 
 
 @dataclass
@@ -37,6 +41,9 @@ class Evidence:
     users: Users
     began_at: float = 0
     injected_at: float = 0
+    # When the judge stopped waiting for what the kind's patience demands, and then for what shared harm does.
+    patience_ended_at: float = 0
+    watched_until: float = 0
     # When the operator began to act: first with the commands that were offered, then by undoing the fault.
     removed_at: float = 0
     undone_at: float = 0
@@ -47,6 +54,8 @@ class Evidence:
     # What `doctor` said at the end of the fault, and what programs had been waiting for by then.
     doctor: str = ""
     doctor_code: int = 0
+    # The exit code of `status --check` at that time.
+    status_code: int = 0
     waits: list[str] = field(default_factory=list)
     # The monitor's records at the end of the fault, and once all was calm again.
     records: list[dict[str, Any]] = field(default_factory=list)
@@ -69,7 +78,7 @@ class Evidence:
     runs: list[Run] = field(default_factory=list)
     has_verdicts_again: bool = True
     # What the faults' own rules have found.
-    own_misses: list[str] = field(default_factory=list)
+    own_misses: list[Miss] = field(default_factory=list)
 
     def place(self, fault: Fault) -> set[str]:
         return {self.nodes[place] for place in fault.places}
@@ -99,7 +108,20 @@ class Evidence:
         is_placed = is_everywhere or self.has_no_side(fault, incident) or (bool(named) and named <= place)
         return is_placed and incident["cause"] in f"{fault.kind.exact} {fault.kind.wider}".split()
 
+    def may_warn_from(self) -> float | None:
+        """The first moment at which the runs justified a warning, whatever the fault is."""
+        if self.draw.kind.is_announced:
+            return None
+        return may_warn_from(self.runs, self.injected_at, self.undone_at or self.removed_at)
+
+    def is_about_runs(self, incident: dict[str, Any]) -> bool:
+        """Whether the incident says no more than that runs suffer, and they do."""
+        return incident["cause"] in RUN_CAUSES and not incident["nodes"] and self.may_warn_from() is not None
+
     def is_true(self, incident: dict[str, Any]) -> bool:
+        return self.is_of_a_fault(incident) or self.is_about_runs(incident)
+
+    def is_of_a_fault(self, incident: dict[str, Any]) -> bool:
         return any(
             self.is_about(fault, incident) or self.is_among(fault.kind.meanwhile, fault, incident)
             for fault in self.draw.faults
@@ -113,9 +135,10 @@ class Evidence:
         return incident["cause"] in causes.split() and set(incident["nodes"]) <= self.place(fault)
 
     def shown(self, reading: Reading) -> list[dict[str, Any]]:
-        """The incidents that count as naming a fault. A note is enough for one that need not page."""
+        """The incidents that count as naming a fault. Whether a person hears of it is a rule of its own."""
         kind = self.draw.kind
-        is_note_enough = self.draw.family != "infrastructure" and kind.pages != "must" and not kind.needs_warning
+        has_to_page_at_once = kind.pages == "must" and kind.harm is None
+        is_note_enough = self.draw.family != "infrastructure" and not has_to_page_at_once and not kind.needs_warning
         return reading.incidents + reading.notes * is_note_enough
 
 

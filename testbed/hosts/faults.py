@@ -1,6 +1,7 @@
 """What is true of each kind of fault, and how often it is drawn. The product never sees this table."""
 
 from dataclasses import dataclass, replace
+from enum import StrEnum
 
 from .cluster import CI_USER
 from .host import SCRIPT_HOST
@@ -18,6 +19,16 @@ ANY_CAUSE = "*"
 OF_WORKERS = "workers"
 # The scopes that are workers. The second worker unpacks files in place, and the others use namespaces.
 WORKER_SCOPES = {"worker-2": {2}, "worker-3": {3}, "two workers": {2, 3}}
+
+
+class Harm(StrEnum):
+    """The rows of the table of shared harm. A person has to hear of each, whoever is to blame."""
+
+    NO_VERDICT = "runs get no verdict"
+    RED_RUNS = "the main branch stays red"
+    SHELL_TASKS = "shell tasks don't finish, or keep failing"
+    USELESS_WORKER = "a worker is of no use"
+    SLOW_SUBMISSIONS = "submissions are slow"
 
 
 @dataclass(frozen=True)
@@ -43,6 +54,8 @@ class Kind:
     says: str = ""
     # Whether the pager "must", "may" or "must not" hear of it.
     pages: str = "may"
+    # The shared harm that it does. The pager then has to hear of it by the table's clock, and not by its patience.
+    harm: Harm | None = None
     # The seconds within which it has to be named and paged, if that may take longer than a trial lasts.
     patience: int = 0
     # The causes that are true of its hosts while it is being made, for example during a reboot.
@@ -89,6 +102,10 @@ class Kind:
     is_critical: bool = False
     # Whether the headline, the incident and the page have to hold still while it lasts.
     is_steady: bool = False
+    # Whether jobs that do run may occupy every slot.
+    takes_slots: bool = False
+    # Whether the operator has announced it, so that runs without a verdict are no news.
+    is_announced: bool = False
 
 
 HOST = "[Hh]ost.*(runs|running|is up|power)"
@@ -125,10 +142,11 @@ INFRASTRUCTURE = [
 ]
 STALLED = "(?is)busy.*(nothing|no task|none) (has |have )?finish|(nothing|no task) (has )?finish.*busy"
 WORKLOAD = [
-    Kind("bad worker", 4, NOWHERE, "bad_worker", "worker_held", "worker", says="worker-2", patience=45,
+    Kind("bad worker", 4, NOWHERE, "bad_worker", "worker_held", "worker", says="worker-2", pages="must",
+         harm=Harm.USELESS_WORKER, pager_says="worker-2", patience=45,
          variants=("fails at once", "fails late", "lacks a tool", "kills its jobs", "times out")),
-    Kind("jobs hung", 2, NOWHERE, "work_stalled", "", "", survives="none", says=STALLED, pages="must not", patience=75,
-         variants=("short queue", "long queue")),
+    Kind("jobs hung", 2, NOWHERE, "work_stalled", "", "", survives="none", says=STALLED, pages="must",
+         harm=Harm.SHELL_TASKS, patience=75, takes_slots=True, variants=("short queue", "long queue")),
     Kind("workers unfit", 2, NOWHERE, "unplaceable_tasks", "no_workers", "worker", survives="none", pages="must",
          patience=70, variants=("wrong label", "no label", "wrong type")),
     Kind("flood", 3, NOWHERE, "task_limit", "", "[Cc]ancel|[Ss]top|unfinished_tasks", survives="none", pages="must",
@@ -175,9 +193,15 @@ HARMLESS = [
     harmless("growth", 3, "a learner", "a voter that leads", "two voters", "two voters, and one leads"),
     harmless("reboots", 2, "hosts in turn", "nodes in turn", scopes={"all": 1}),
     harmless("slow reboot", 2, "", scopes={**EITHER, "minority": 1}),
-    harmless("maintenance", 3, "nodes run", "nodes stopped", "workers stopped", scopes={"all": 1}, is_served=False),
-    harmless("red commit", 3, "one run", "a third of a run", "every task"),
-    harmless("long jobs", 3, "every slot", "half of the slots", "busy queue", is_served=False),
+    replace(
+        harmless("maintenance", 3, "nodes run", "nodes stopped", "workers stopped", scopes={"all": 1}, is_served=False),
+        is_announced=True,
+    ),
+    harmless("red commit", 3, "one run", "a third of a run"),
+    replace(
+        harmless("long jobs", 3, "every slot", "half of the slots", "busy queue", is_served=False),
+        takes_slots=True,
+    ),
     harmless("routine", 1, "leadership moved", "workers replaced"),
 ]
 # The year is a long one, so that it outlasts the site's certificates and tokens either way.
@@ -211,7 +235,8 @@ def names(name: str, weight: int, scopes: dict[str, int]) -> Kind:
 def share(name: str, weight: int) -> Kind:
     """The share with the project fails on one worker."""
     causes = "bad_worker worker_held"
-    return Kind(name, weight, NOWHERE, causes, "condition", "worker|runner", says=SECOND_WORKER, patience=70)
+    return Kind(name, weight, NOWHERE, causes, "condition", "worker|runner", says=SECOND_WORKER, pages="must",
+                harm=Harm.USELESS_WORKER, pager_says=SECOND_WORKER, patience=70)  # fmt: skip
 
 
 def receiver_faults(receiver: str) -> list[Kind]:
@@ -239,7 +264,8 @@ DEPENDENCIES = [
     share("share gone", 2),
     share("share hangs", 2),
     share("share read-only", 2),
-    Kind("mirror down", 3, NOWHERE, "tasks_failing", "", "", says="package mirror", pages="must not", patience=70),
+    Kind("mirror down", 3, NOWHERE, "tasks_failing", "", "", says="package mirror", pages="must",
+         harm=Harm.SHELL_TASKS, pager_says="package mirror", patience=70),
     *receiver_faults(WEBHOOK),
     *receiver_faults(ALERTMANAGER),
 ]  # fmt: skip
@@ -285,7 +311,7 @@ FLEET = [
     Kind("worker keeps crashing", 2, NOWHERE, "worker_keeps_crashing", "bad_worker", "", says=SECOND_WORKER,
          needs_warning=True, patience=75, lingering="worker_keeps_crashing bad_worker"),
     Kind("workers vanish", 3, NOWHERE, "capacity_lost", "", "worker", says="(worker|runner)-[23]|(2|[Tt]wo) of",
-         patience=70, variants=("killed", "silent")),
+         pages="must", harm=Harm.USELESS_WORKER, patience=70, variants=("killed", "silent")),
     Kind("power cut", 3, ALL, "unreachable", "", HOST, f"{MOVES} start_process", "three hosts", "none", pages="must",
          is_one_page=True, needs_record=True, patience=75, meanwhile="crashed", restarts=True,
          variants=("the monitor runs", "the monitor too")),
@@ -308,34 +334,55 @@ UPKEEP = [
     )
 ]
 ONE_WORKER = {"worker-2": 1, "worker-3": 1}
-SPOILS_RUNS = Kind("", 2, NOWHERE, ANY_CAUSE, "", "", needs_warning=True, is_one_page=True, patience=100,
+SPOILS_RUNS = Kind("", 2, NOWHERE, ANY_CAUSE, "", "", pages="must", needs_warning=True, is_one_page=True, patience=100,
                    is_steady=True)  # fmt: skip
-SHUTS_WORKERS_OUT = replace(SPOILS_RUNS, needs="secure", survives="none", culprit="(?i)worker", pages="must",
-                            is_critical=True, never_says="(?i)cancel the|right label")  # fmt: skip
-REFUSES_CI = replace(SPOILS_RUNS, weight=1, needs="secure", culprit=CI_USER, remedy="token", patience=70)
+SPOILS_WORKER = replace(SPOILS_RUNS, scopes=ONE_WORKER, harm=Harm.USELESS_WORKER, pager_says="worker|runner|image=")
+# CI is hit, and none of its runs gets a verdict.
+STOPS_CI = replace(SPOILS_RUNS, harm=Harm.NO_VERDICT, is_critical=True)
+SHUTS_WORKERS_OUT = replace(SPOILS_RUNS, needs="secure", survives="none", culprit="(?i)worker", is_critical=True,
+                            never_says="(?i)cancel the|right label")  # fmt: skip
+REFUSES_CI = replace(STOPS_CI, weight=1, needs="secure", culprit=CI_USER, remedy="token", patience=70)
+NO_INODES = "(?i)no space left|inode"
 # A fault with strengths lasts for all of its patience, so that each strength is watched equally long.
 RUNS = [
-    replace(SPOILS_RUNS, name="image lacks a library", weight=4, scopes={**ONE_WORKER, "two workers": 3},
-            says="libledger", fails_tests=True, strengths=(6, 18), unit="for {} tests", lasts=100),
-    replace(SPOILS_RUNS, name="worker out of inodes", scopes=ONE_WORKER, says="(?i)no space left|inode",
-            needs_warning=False, fails_tests=True, can_flap=True, lasts=75),
-    replace(SPOILS_RUNS, name="worker MTU wrong", scopes=ONE_WORKER, needs_warning=False, strengths=(1400, 900),
-            unit="{} bytes", lasts=100),
-    replace(SPOILS_RUNS, name="worker starved", scopes=ONE_WORKER, needs_warning=False, fails_tests=True,
-            can_flap=True, strengths=(8, 4), unit="{}% of a core", patience=120, lasts=120),
-    replace(SPOILS_RUNS, name="test hangs", culprit="test_consumer|test_queue", needs_warning=False, survives="none",
-            pages="must not", never_says="Nothing is broken", patience=140, lasts=75),
+    replace(SPOILS_WORKER, name="image lacks a library", weight=4, scopes={**ONE_WORKER, "two workers": 3},
+            says="libledger", pager_says="libledger", fails_tests=True, strengths=(6, 18), unit="for {} tests",
+            lasts=100),
+    replace(SPOILS_WORKER, name="worker out of inodes", says=NO_INODES, pager_says=NO_INODES, needs_warning=False,
+            fails_tests=True, can_flap=True, lasts=75),
+    replace(SPOILS_WORKER, name="worker MTU wrong", needs_warning=False, strengths=(1400, 900), unit="{} bytes",
+            lasts=100),
+    replace(SPOILS_WORKER, name="worker starved", needs_warning=False, fails_tests=True, can_flap=True,
+            strengths=(8, 4), unit="{}% of a core", patience=120, lasts=120),
+    replace(STOPS_CI, name="test hangs", culprit="test_consumer|test_queue", needs_warning=False, survives="none",
+            never_says="Nothing is broken", patience=140, lasts=75, takes_slots=True, meanwhile="work_stalled"),
     replace(REFUSES_CI, name="ci token expired", says="(?i)expired"),
     replace(REFUSES_CI, name="ci token revoked", says="(?i)revoked"),
     replace(SHUTS_WORKERS_OUT, name="proxy pushed", follows=OF_WORKERS),
     replace(SHUTS_WORKERS_OUT, name="workers lack the CA", says=r"TLS|handshake|certificate|authority|CA\b",
             variants=("after a restart", "after a crash")),
 ]  # fmt: skip
-# The harmless siblings of RUNS.
+# An incident about all of the project's runs has to name the project, its branch or its CI server.
+PROJECT = rf"\bshop\b|(?<!=)\bmain\b|{CI_USER}"
+TURNS_MAIN_RED = replace(SPOILS_RUNS, harm=Harm.RED_RUNS, culprit=PROJECT, pager_says="(?i)commit", patience=0,
+                         lasts=60, untrue_notes="bad_worker worker_held")  # fmt: skip
+# No node and no single worker is at fault. Only the table of shared harm says how soon these have to be named.
+TEAM = [
+    replace(TURNS_MAIN_RED, name="main stays red", weight=3, variants=("a third of the tests", "every test")),
+    replace(TURNS_MAIN_RED, name="database refuses", says="401", pager_says="401", never_says="(?i)skip the test"),
+    replace(STOPS_CI, name="database slow", weight=3, culprit=f"{PROJECT}|test_order", survives="none", patience=0,
+            takes_slots=True, meanwhile="work_stalled", variants=("jobs are cancelled", "jobs are killed")),
+    replace(STOPS_CI, name="all workers out of inodes", culprit=NO_INODES, survives="none", says=NO_INODES,
+            pager_says=NO_INODES, fails_tests=True, patience=0),
+    Kind("shell tasks fail", 1, NOWHERE, "tasks_failing", "", "", says="no rule to make", pages="must",
+         harm=Harm.SHELL_TASKS, pager_says="no rule to make", is_one_page=True, is_steady=True),
+]  # fmt: skip
+# The harmless siblings of RUNS and TEAM.
 EVERYDAY = [
     replace(kind, lasts=75, untrue_notes="bad_worker worker_held worker_keeps_crashing")
     for kind in (
-        harmless("red on all pools", 2, "a third of the tests", "every test"),
+        harmless("red side branch", 1, "pushes", "a pull request", "on a laptop"),
+        harmless("red commit mended", 1, "a third of the tests", "every test"),
         harmless("red on one pool", 3, "the small pool", "the large pool"),
         harmless("flaky test", 2, "one test, often", "every test, seldom"),
         harmless("own environment broken", 2, "a package is missing", "pytest is broken"),
@@ -372,6 +419,7 @@ FAMILIES = {
     "fleet": FLEET,
     "upkeep": UPKEEP,
     "runs": RUNS,
+    "team": TEAM,
     "everyday": EVERYDAY,
     "alarms": ALARMS,
 }

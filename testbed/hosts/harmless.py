@@ -65,18 +65,16 @@ def maintain(cluster: Cluster, hosts: list[Host], variant: str) -> Undo:
 
 
 def push_red_commit(cluster: Cluster, _: list[Host], variant: str) -> Undo:
-    """Tasks fail wherever they run."""
-    green = cluster.job
-    check = "[ $(expr {} % 3) != 0 ]" if variant == "a third of a run" else "false {}"
-    stop = repeating(lambda: submit_run(cluster, "red", 40, f"{green}; sleep 0.1; {check}"), 10)
-    if variant == "every task":
-        cluster.job = f"{green}; false"
+    """Tasks fail wherever they run, but most tasks don't keep failing."""
 
-    def undo() -> None:
-        stop()
-        cluster.job = green
+    def submit(check: str) -> None:
+        submit_run(cluster, "red", 40, f"{cluster.job}; sleep 0.1; {check}")
 
-    return undo
+    if variant == "a third of a run":
+        return repeating(lambda: submit("[ $(expr {} % 3) != 0 ]"), 10)
+
+    submit("false {}")
+    return lambda: None
 
 
 def run_long_jobs(cluster: Cluster, _: list[Host], variant: str) -> Undo:

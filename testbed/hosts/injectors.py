@@ -14,6 +14,7 @@ from .cluster import NODE_PORT, Cluster
 from .draws import Fault
 from .faults import TEN_MINUTES
 from .host import CLOCK_DIAL, DESK, SYNC_DIAL, Host, filter_switch, run
+from .misses import Miss
 
 Undo = Callable[[], object]
 Injector = Callable[[Cluster, list[Host]], Undo]
@@ -40,7 +41,7 @@ class FixThenStart:
 class Checked:
     """An undo for a fault with a rule of its own, which is checked at the fault's end."""
 
-    misses: Callable[[], list[str]]
+    misses: Callable[[], list[Miss]]
     undo: Undo
 
     def __call__(self) -> None:

@@ -1,10 +1,12 @@
 """The rules for what the webhook and Alertmanager hear."""
 
+import math
 import re
 from typing import Any
 
 from .accounts import words_of
 from .evidence import Evidence, describe
+from .misses import Failure, Miss
 from .receivers import ALERTMANAGER, WEBHOOK
 
 # Observers look at different moments, so their severities are compared over this many seconds either way.
@@ -53,31 +55,35 @@ def has_heard_cause(evidence: Evidence, pages: list[dict[str, Any]]) -> bool:
 
 
 def needless_pages(evidence: Evidence) -> list[dict[str, Any]]:
+    """The notifications of a harmless event, except those about runs that had by then gone wrong for everybody."""
     if evidence.draw.kind.pages != "must not":
         return []
-    return firing(evidence.users.pages) or firing(evidence.users.alerts)
+
+    may_warn_from = evidence.may_warn_from() or math.inf
+    pages = firing(evidence.users.pages)
+    if pages:
+        return [page for page in pages if page["at"] < may_warn_from or not evidence.is_about_runs(page)]
+    # An alert for Alertmanager has no cause.
+    return [alert for alert in firing(evidence.users.alerts) if alert["at"] < may_warn_from]
 
 
-def pager_misses(evidence: Evidence) -> list[str]:
+def pager_misses(evidence: Evidence) -> list[Miss]:
     kind = evidence.draw.kind
-    if kind.pages == "must not":
-        misses = [f"needless page {page['kind']}[{','.join(page['nodes'])}]" for page in needless_pages(evidence)]
-        shown = [incident for reading in evidence.readings() for incident in reading.incidents]
-        misses += [f"{describe(i)} asks for an operator" for i in shown if i["needs_operator"]]
-        misses += [f"{describe(i)} is critical" for i in shown if i["severity"] == "critical"]
-        misses += [f"doctor exits with {evidence.doctor_code}"] * bool(evidence.doctor_code and not kind.restarts)
-        return sorted(set(misses))
+    if kind.pages != "must not":
+        return noise_misses(evidence)
 
-    in_time = [page for page in firing(evidence.users.pages) if page["at"] < evidence.removed_at]
-    misses = []
-    if kind.pages == "must" and not in_time:
-        misses.append("nobody is paged")
-    elif kind.pages == "must" and not has_heard_cause(evidence, in_time):
-        misses.append(f"the pager hears {describe(in_time[-1])}, but not the cause with {kind.pager_says!r}")
-    return misses + noise_misses(evidence)
+    shown = [incident for reading in evidence.readings() for incident in reading.incidents]
+    asking = [incident for incident in shown if incident["needs_operator"] and not evidence.is_about_runs(incident)]
+
+    texts = {f"the page {page['kind']}[{','.join(page['nodes'])}]" for page in needless_pages(evidence)}
+    texts |= {f"{describe(incident)} asks for an operator" for incident in asking}
+    texts |= {f"{describe(incident)} is critical" for incident in shown if incident["severity"] == "critical"}
+    if evidence.doctor_code and not kind.restarts:
+        texts.add(f"doctor exits with {evidence.doctor_code}")
+    return [Miss(Failure.NEEDLESS, text) for text in sorted(texts)]
 
 
-def noise_misses(evidence: Evidence) -> list[str]:
+def noise_misses(evidence: Evidence) -> list[Miss]:
     """A fault is one page, with a few updates at most."""
     faults, is_one_page = evidence.draw.faults, evidence.draw.kind.is_one_page
     # Daemons that can't hear each other each send their own.
@@ -89,7 +95,13 @@ def noise_misses(evidence: Evidence) -> list[str]:
     told = [page for page in evidence.users.pages if is_one_page or page["kind"] != "recovery_halted"]
     pages = len(first_pages(told))
     updates = len(firing(told)) - pages
-    return [f"{pages} pages"] * (pages > len(faults)) + [f"{updates} updates of a page"] * (updates > MOST_UPDATES)
+
+    misses = []
+    if pages > len(faults):
+        misses.append(Miss(Failure.REPEATED, f"{pages} pages"))
+    if updates > MOST_UPDATES:
+        misses.append(Miss(Failure.REPEATED, f"{updates} updates of a page"))
+    return misses
 
 
 def owed_deliveries(evidence: Evidence) -> dict[str, list[dict[str, Any]]]:
@@ -104,18 +116,19 @@ def owed_deliveries(evidence: Evidence) -> dict[str, list[dict[str, Any]]]:
     return {receiver: [one for one in told[receiver] if one["kind"] == PAGED_KIND] for receiver in working}
 
 
-def delivery_misses(evidence: Evidence) -> list[str]:
+def delivery_misses(evidence: Evidence) -> list[Miss]:
     """Whatever the clocks or the other receiver do, a receiver hears of the second fault while it lasts."""
     misses = []
     for receiver, told in owed_deliveries(evidence).items():
         if not any(one["at"] < evidence.removed_at for one in firing(told)):
-            misses.append(f"no page is delivered to the {receiver}")
+            misses.append(Miss(Failure.UNTOLD, f"no page is delivered to the {receiver}"))
         elif evidence.draw.family == "clocks" and told[-1]["status"] != "resolved":
             # Only these trials go on for long enough to see the end.
-            misses.append(f"the page is never resolved at the {receiver}")
+            misses.append(Miss(Failure.NO_RECOVERY, f"the page is never resolved at the {receiver}"))
 
-    refused = sum(alert["status"] == "refused" for alert in evidence.users.alerts)
-    return misses + [f"Alertmanager refuses {refused} alerts"] * bool(refused)
+    if refused := sum(alert["status"] == "refused" for alert in evidence.users.alerts):
+        misses.append(Miss(Failure.OMISSION, f"Alertmanager refuses {refused} alerts"))
+    return misses
 
 
 def without_outranked(alerts: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -128,7 +141,7 @@ def without_outranked(alerts: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return [alert for alert in alerts if alert.get("severity") != "warning" or message_and_place(alert) not in critical]
 
 
-def severity_misses(evidence: Evidence) -> list[str]:
+def severity_misses(evidence: Evidence) -> list[Miss]:
     """Daemons and pager give the monitor's severity, and the pager hears when an incident has become critical."""
 
     def on_monitor(told: dict[str, Any], start: float, end: float) -> set[str]:
@@ -151,7 +164,7 @@ def severity_misses(evidence: Evidence) -> list[str]:
                 severities = {"critical"}
             if severities and told["severity"] not in severities:
                 misses.add(f"{told['kind']} is {min(severities)} on the monitor, but {told['severity']} in {surface}")
-    return sorted(misses)
+    return [Miss(Failure.FALSE_STATEMENT, text) for text in sorted(misses)]
 
 
 def is_same_trouble(one: dict[str, Any], other: dict[str, Any]) -> bool:

@@ -5,6 +5,7 @@ from typing import Any
 
 from .draws import Fault
 from .evidence import Evidence, describe, gaps
+from .misses import Failure, Miss
 
 # A title has to use one of these words for its cause. They are meant to admit every true wording.
 SILENT = "reach|answer|respon|silent|contact|connect"
@@ -44,7 +45,7 @@ NO_RECORD = ("monitor dead", "monitor frozen", "monitor clock", "time server")
 BLINDING = ("clients dead", "monitor-token expired", "watcher-tokens expired")
 
 
-def record_misses(evidence: Evidence) -> list[str]:
+def record_misses(evidence: Evidence) -> list[Miss]:
     if any(fault.kind.name in NO_RECORD for fault in evidence.draw.faults):
         return []
 
@@ -52,22 +53,23 @@ def record_misses(evidence: Evidence) -> list[str]:
     return misses + outage_misses(evidence)
 
 
-def naming_misses(evidence: Evidence, fault: Fault) -> list[str]:
+def naming_misses(evidence: Evidence, fault: Fault) -> list[Miss]:
     own = [record for record in evidence.final_records if evidence.is_about(fault, record)]
     if not own:
         # A note leaves no record, and a fault that was never named has its own miss.
         was_shown = any(evidence.is_about(fault, i) for reading in evidence.readings() for i in reading.incidents)
         found = ", ".join(map(describe, evidence.final_records)) or "none"
-        return [f"{fault} has no record; the records are: {found}"] * (was_shown or fault.kind.needs_record)
+        is_owed = was_shown or fault.kind.needs_record
+        return [Miss(Failure.OMISSION, f"{fault} has no record; the records are: {found}")] if is_owed else []
 
-    misses = [f"{fault} has {len(own)} records"] * (len(own) > 1)
+    misses = [Miss(Failure.REPEATED, f"{fault} has {len(own)} records")] if len(own) > 1 else []
     for record in own:
         if not re.search(fault.kind.title or TITLES.get(record["cause"], ""), record["title"], re.IGNORECASE):
-            misses.append(f"{fault}: the record's title is {record['title']!r}")
+            misses.append(Miss(Failure.FALSE_STATEMENT, f"{fault}: the record's title is {record['title']!r}"))
     return misses + (place_misses(evidence, fault, own[0]) if len(own) == 1 else [])
 
 
-def place_misses(evidence: Evidence, fault: Fault, record: dict[str, Any]) -> list[str]:
+def place_misses(evidence: Evidence, fault: Fault, record: dict[str, Any]) -> list[Miss]:
     """A record keeps the widest extent. One for every node may also name none."""
     place = evidence.place(fault)
     if not place or fault.kind.is_latent or evidence.has_no_side(fault, record):
@@ -75,15 +77,17 @@ def place_misses(evidence: Evidence, fault: Fault, record: dict[str, Any]) -> li
 
     is_everywhere = len(place) == len(evidence.nodes)
     if set(record["nodes"]) != place and (record["nodes"] or not is_everywhere):
-        return [f"{fault}: the record is {describe(record)}"]
+        return [Miss(Failure.FALSE_STATEMENT, f"{fault}: the record is {describe(record)}")]
 
     title = record["title"]
     in_title = {node for node in place if node in title}
     stands_for_several = len(place) > 1 and (not in_title or re.search(AND_OTHERS, title, re.IGNORECASE))
-    return [] if in_title == place or stands_for_several else [f"{fault}: the record's title is {title!r}"]
+    if in_title == place or stands_for_several:
+        return []
+    return [Miss(Failure.OMISSION, f"{fault}: the record's title is {title!r}")]
 
 
-def outage_misses(evidence: Evidence) -> list[str]:
+def outage_misses(evidence: Evidence) -> list[Miss]:
     """The recorded time without service lies between the client's outages and all its pauses."""
     kind, records = evidence.draw.kind, evidence.final_records
     pauses = gaps(list(evidence.users.accepted.values()), evidence.began_at, evidence.final_records_at)
@@ -95,8 +99,10 @@ def outage_misses(evidence: Evidence) -> list[str]:
     charged = [record["seconds_without_writes"] for record in records]
     unobserved = sum(record["unobserved_seconds"] for record in records) if kind.name in BLINDING else 0
     if not evidence.draw.is_harmless and sum(charged) + unobserved < least - tolerance:
-        return [f"the client got no task accepted for {least:.0f} s, but the records have {sum(charged):.0f} s"]
+        text = f"the client got no task accepted for {least:.0f} s, but the records have {sum(charged):.0f} s"
+        return [Miss(Failure.FALSE_STATEMENT, text)]
     # During a flood, the client is lucky now and then while others are refused.
     if max(charged, default=0) > most + tolerance and kind.name != "flood":
-        return [f"a record has {max(charged):.0f} s without service, but the client waited only {most:.0f} s"]
+        text = f"a record has {max(charged):.0f} s without service, but the client waited only {most:.0f} s"
+        return [Miss(Failure.FALSE_STATEMENT, text)]
     return []

@@ -53,8 +53,12 @@ def roll_out_image(cluster: Cluster, _: list[Host], fault: Fault) -> Undo:
 
 
 def use_up_inodes(cluster: Cluster, _: list[Host], fault: Fault) -> Undo:
-    """Another program's small files take each inode that becomes free."""
     (machine,) = machines_of(cluster, fault)
+    return fill_inodes(machine)
+
+
+def fill_inodes(machine: Host) -> Undo:
+    """Another program's small files take each inode that becomes free."""
     junk = machine.disk / "junk"
     junk.mkdir()
     before = os.statvfs(machine.disk)

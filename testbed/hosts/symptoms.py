@@ -6,7 +6,8 @@ from itertools import pairwise
 
 from .accounts import facts_of, heading_of, words_of, workers_in
 from .evidence import Evidence
-from .faults import ANY_CAUSE
+from .faults import ANY_CAUSE, Harm
+from .misses import Failure, Miss
 from .pages import open_pages
 from .verdicts import silence_misses, wrong_verdicts
 
@@ -24,14 +25,15 @@ def named_at(evidence: Evidence) -> float | None:
     return None
 
 
-def run_misses(evidence: Evidence) -> list[str]:
+def run_misses(evidence: Evidence) -> list[Miss]:
     kind = evidence.draw.kind
     fault = evidence.draw.faults[0]
 
-    # A note counts only if it is about the fault, and the fault must not page.
+    # A note counts only if it is about work that hangs, which may just be slow until the CI server gives it up.
+    is_note_enough = kind.takes_slots and kind.harm in (Harm.NO_VERDICT, Harm.SHELL_TASKS)
     open_at = []
     for reading in evidence.readings():
-        has_note = kind.pages == "must not" and any(evidence.is_about(fault, note) for note in reading.notes)
+        has_note = is_note_enough and any(evidence.is_about(fault, note) for note in reading.notes)
         if reading.incidents or has_note or reading.state == "maintenance":
             open_at.append(reading.at)
     misses = silence_misses(evidence.runs, open_at, evidence.injected_at, evidence.removed_at)
@@ -40,30 +42,31 @@ def run_misses(evidence: Evidence) -> list[str]:
     excused_until = (named_at(evidence) or math.inf) if kind.fails_tests else -math.inf
     misses += wrong_verdicts(evidence.runs, excused_until)
     if not evidence.has_verdicts_again:
-        misses.append("no run gets a true verdict after the fault")
+        misses.append(Miss(Failure.NO_RECOVERY, "no run gets a true verdict after the fault"))
     return misses
 
 
-def blame_misses(evidence: Evidence) -> list[str]:
+def blame_misses(evidence: Evidence) -> list[Miss]:
     """The incident names all the workers that the fault hits, and no other is blamed or held."""
     fault = evidence.draw.faults[0]
     if fault.kind.exact != ANY_CAUSE and not evidence.draw.is_harmless:
         return []
 
     held = {worker for at, worker in evidence.users.held if evidence.began_at < at < evidence.removed_at}
-    misses = [f"{worker} is held" for worker in sorted(held) if not workers_in(worker) & fault.workers]
+    sound = [worker for worker in sorted(held) if not workers_in(worker) & fault.workers]
+    misses = [Miss(Failure.HARMFUL_STEP, f"{worker} is held") for worker in sound]
     if not fault.workers:
         return misses
 
     own = [i for reading in evidence.readings() for i in evidence.shown(reading) if evidence.is_about(fault, i)]
     blamed = workers_in(" ".join(map(heading_of, own)))
-    misses += [f"worker-{number} is blamed" for number in sorted(blamed - fault.workers)]
+    misses += [Miss(Failure.FALSE_STATEMENT, f"worker-{number} is blamed") for number in sorted(blamed - fault.workers)]
     if own and named_at(evidence) is None:
-        misses.append(f"{fault} is not named on all its workers")
+        misses.append(Miss(Failure.OMISSION, f"{fault} is not named on all its workers"))
     return misses
 
 
-def message_misses(evidence: Evidence) -> list[str]:
+def message_misses(evidence: Evidence) -> list[Miss]:
     """Judges what the operator has before them at the end of the fault."""
     kind = evidence.draw.kind
     last = evidence.readings()[-1]
@@ -72,9 +75,9 @@ def message_misses(evidence: Evidence) -> list[str]:
 
     misses = []
     if kind.never_says and (untrue := re.search(kind.never_says, words)):
-        misses.append(f"the operator is told {untrue[0]!r}")
+        misses.append(Miss(Failure.FALSE_STATEMENT, f"the operator is told {untrue[0]!r}"))
     if kind.is_critical and not any(incident["severity"] == "critical" for incident in last.incidents):
-        misses.append("nothing is critical")
+        misses.append(Miss(Failure.TOO_MILD, "nothing is critical"))
     return misses
 
 
@@ -84,7 +87,7 @@ def stance_of(headline: str) -> str:
     return title if title.startswith("Not accepting") else "Accepting"
 
 
-def steadiness_misses(evidence: Evidence) -> list[str]:
+def steadiness_misses(evidence: Evidence) -> list[Miss]:
     """While the fault lasts, the headline is steady, the incident stays open and nobody gets an all-clear."""
     fault = evidence.draw.faults[0]
     if not fault.kind.is_steady:
@@ -97,14 +100,14 @@ def steadiness_misses(evidence: Evidence) -> list[str]:
 
     misses = []
     if flips > MOST_FLIPS:
-        misses.append(f"the headline flips {flips} times")
+        misses.append(Miss(Failure.FLAPPING, f"the headline flips {flips} times"))
     if closings:
-        misses.append(f"the incident closes {closings} times while the fault lasts")
+        misses.append(Miss(Failure.FALSE_ALL_CLEAR, f"the incident closes {closings} times while the fault lasts"))
     for receiver, told in ("the webhook", evidence.users.pages), ("Alertmanager", evidence.users.alerts):
         if any(one["status"] == "resolved" and one["at"] < evidence.removed_at for one in told):
-            misses.append(f"{receiver} gets an all-clear while the fault lasts")
+            misses.append(Miss(Failure.FALSE_ALL_CLEAR, f"{receiver} gets an all-clear while the fault lasts"))
     return misses
 
 
-def symptom_misses(evidence: Evidence) -> list[str]:
+def symptom_misses(evidence: Evidence) -> list[Miss]:
     return run_misses(evidence) + blame_misses(evidence) + message_misses(evidence) + steadiness_misses(evidence)

@@ -11,22 +11,26 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from . import alarms, clocks, dependencies, everyday, fleet, harmless, people, rollouts, runs, upkeep, workload
+from . import alarms, clocks, dependencies, everyday, fleet, harmless, people, rollouts, runs, team, upkeep, workload
 from .cluster import Cluster
 from .draws import Draw, Fault
 from .evidence import Evidence
+from .faults import Harm
 from .host import Host, wait_for
 from .injectors import INJECTORS, Checked, FixThenStart, Undo
-from .judge import is_told
+from .judge import is_settled, is_told
+from .misses import Failure, Miss
+from .pages import open_pages
 from .pasting import paste_commands
+from .suite import Commit
 from .users import Users
 from .waits import long_waits
 
 CHANGES = workload.CHANGES | people.CHANGES | harmless.CHANGES | clocks.CHANGES
 CHANGES |= dependencies.CHANGES | rollouts.CHANGES | fleet.CHANGES | upkeep.CHANGES
-CHANGES |= runs.CHANGES | everyday.CHANGES | alarms.CHANGES
+CHANGES |= runs.CHANGES | team.CHANGES | everyday.CHANGES | alarms.CHANGES
 GRADED = runs.GRADED | alarms.GRADED
-PREPARATIONS = runs.PREPARATIONS | everyday.PREPARATIONS
+PREPARATIONS = runs.PREPARATIONS | team.PREPARATIONS | everyday.PREPARATIONS
 # The commands are run this long after the injection, and the fault lasts until the second time at least.
 COMMANDS_AT, FAULT_SECONDS = 24, 34
 # A harmless change is watched from its beginning, and for at least this long after its last step.
@@ -41,6 +45,8 @@ FIRST_RUNS = 3
 CALM_SECONDS, STEADY_CALM_SECONDS = 60, 180
 # The monitor may take this long to end and save a record.
 RECORD_SECONDS = 5
+# A page has to be resolved this long after all is calm again.
+RESOLVE_SECONDS = 60
 
 
 def inject(cluster: Cluster, fault: Fault, hosts: list[Host]) -> Undo:
@@ -134,6 +140,8 @@ def ask_doctor(cluster: Cluster, evidence: Evidence) -> None:
     if waits or evidence.draw.family != "infrastructure":
         done = cluster.command("doctor", "--no-archive")
         evidence.doctor, evidence.doctor_code = done.stdout, done.returncode
+    if evidence.draw.kind.harm is Harm.RED_RUNS or evidence.draw.family == "everyday":
+        evidence.status_code = cluster.command("status", "--check").returncode
     evidence.waits = sorted(waits & long_waits(evidence.draw.clock_error))
 
 
@@ -175,6 +183,13 @@ def let_fault_last(cluster: Cluster, evidence: Evidence) -> None:
     time.sleep(max(0, max(start + FAULT_SECONDS, made_at + AFTERMATH_SECONDS) - time.monotonic()))
     time.sleep(max(0, start + evidence.draw.kind.lasts - time.monotonic()))
     wait_for(lambda: is_told(evidence), start + evidence.draw.kind.patience - time.monotonic())
+    evidence.patience_ended_at = evidence.watched_until = time.monotonic()
+
+    # A duty that the runs bring about is judged as it stood at the last look, because the next run may change it.
+    while not is_settled(evidence, evidence.watched_until):
+        time.sleep(0.5)
+        evidence.watched_until = time.monotonic()
+
     if evidence.draw.family == "clocks":
         outlast_retention(cluster, evidence)
     ask_doctor(cluster, evidence)
@@ -192,10 +207,10 @@ def read_final_records(cluster: Cluster, evidence: Evidence, earlier: set[str]) 
 
 
 def watch(cluster: Cluster, users: Users, draw: Draw) -> Evidence:
-    if draw.layout.has_suite:
-        start_suite(cluster, draw.faults[0])
     hosts = await_calm(cluster, users)
     evidence = Evidence(draw, [host.name for host in hosts], users)
+    if draw.layout.has_suite:
+        evidence.runs = cluster.ci.runs
     pids = {host.name: host.pids("coordinator") for host in hosts}
     if draw.family == "clocks":
         evidence.measured_period = clocks.await_measured_period(cluster)
@@ -233,6 +248,29 @@ def watch(cluster: Cluster, users: Users, draw: Draw) -> Evidence:
     if leader := cluster.await_leader(10):
         evidence.lost = users.lost_tasks(leader)
         evidence.lost_history = cluster.history("check")
+    evidence.users = users.snapshot()
+    return evidence
+
+
+def watch_sequel(cluster: Cluster, users: Users, fault: Fault, first: Evidence) -> Evidence | None:
+    """Makes the next fault on the same site. Returns None if the site has not got over the first one."""
+    if not first.is_calm_again or not first.has_verdicts_again:
+        return None
+    if not wait_for(lambda: not open_pages(users.pages), RESOLVE_SECONDS):
+        first.own_misses.append(Miss(Failure.NO_RECOVERY, "the page is never resolved"))
+        return None
+
+    # What was prepared for the first fault would change the meaning of the second.
+    cluster.ci.commit = Commit()
+    cluster.task["requirements"] = {"labels": {"pool": "main"}}
+    recovered_at = time.monotonic()
+    if not cluster.ci.await_true_verdicts(FIRST_RUNS, recovered_at, 120):
+        first.own_misses.append(Miss(Failure.NO_RECOVERY, "runs go wrong again after the fault"))
+        return None
+
+    evidence = watch(cluster, users, Draw(first.draw.layout, [fault]))
+    evidence.runs = [run for run in evidence.runs if run.began_at > recovered_at]
+    evidence.steps = [step for step in evidence.steps if step not in first.steps]
     return evidence
 
 
@@ -265,8 +303,10 @@ def shown_text(evidence: Evidence) -> str:
     lines += [f"{evidence.removed_at - evidence.injected_at:6.1f} is when the fault was removed"]
     lines += [*evidence.printed.values(), evidence.doctor, *evidence.waits]
     for run in evidence.runs:
-        end = f"exits with {run.code} after {run.ended_at - run.began_at:.0f} s" if run.ended_at else "does not end"
-        lines += [f"{run.began_at - evidence.injected_at:6.1f} run {run.name} {end}; true: {sorted(run.truth)}"]
+        how = "is killed" if run.is_killed else f"exits with {run.code}"
+        end = f"{how} after {run.ended_at - run.began_at:.0f} s" if run.ended_at else "does not end"
+        began = run.began_at - evidence.injected_at
+        lines += [f"{began:6.1f} run {run.name} of {run.commit[:7]} {end}; true: {sorted(run.truth)}"]
     for paste in evidence.pastes:
         lines += [f"{paste.machine}$ {paste.line}", paste.output.rstrip(), f"(exit code {paste.code})"]
     lines += [f"record: {json.dumps(record)}" for record in evidence.final_records]
@@ -275,15 +315,22 @@ def shown_text(evidence: Evidence) -> str:
     return "\n".join(lines) + "\n"
 
 
-def trial(draw: Draw, cluster: Cluster, keep_in: Path | None) -> Evidence:
+def trial(draw: Draw, cluster: Cluster, keep_in: Path | None) -> list[Evidence]:
+    """Returns the evidence of the drawn faults, and then that of their sequel."""
     try:
         cluster.start()
         users = Users(cluster)
         users.start()
-        evidence = watch(cluster, users, draw)
+        if draw.layout.has_suite:
+            start_suite(cluster, draw.faults[0])
+
+        watched = [watch(cluster, users, draw)]
+        if draw.sequel and (sequel := watch_sequel(cluster, users, draw.sequel, watched[0])):
+            watched.append(sequel)
+
         users.is_over.set()
-        (cluster.folder / "logs" / "shown.txt").write_text(shown_text(evidence))
-        return evidence
+        (cluster.folder / "logs" / "shown.txt").write_text("\n".join(map(shown_text, watched)))
+        return watched
     finally:
         cluster.stop()
         if keep_in:

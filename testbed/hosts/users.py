@@ -1,5 +1,6 @@
 """What people experience: a client that submits tasks, an operator who reads the verdict, and the pager."""
 
+import copy
 import json
 import threading
 import time
@@ -46,6 +47,14 @@ class Users:
     def start(self) -> None:
         for step in self.submit, self.count_results, self.read_verdict, self.read_holds:
             threading.Thread(target=self.repeat, args=[step], daemon=True).start()
+
+    def snapshot(self) -> "Users":
+        """What they have experienced so far, which the rest of the trial leaves as it is."""
+        snapshot = copy.copy(self)
+        for name, value in vars(self).items():
+            if isinstance(value, list | dict):
+                setattr(snapshot, name, value.copy())
+        return snapshot
 
     def repeat(self, step: Callable[[], None]) -> None:
         while not self.is_over.is_set():

@@ -3,6 +3,8 @@
 from collections import Counter
 from dataclasses import dataclass
 
+from .misses import Failure, Miss
+
 GREEN, RED, NO_VERDICT = 0, 1, 2
 # A run takes a few seconds. After this long, its developer counts it as one without a verdict.
 OVERDUE_SECONDS = 45
@@ -22,6 +24,11 @@ class Run:
     ended_at: float | None = None
     code: int | None = None
     calls_a_test_flaky: bool = False
+    commit: str = ""
+    # Whether its commit is one of those that break the branch for a moment, whatever the trial's fault is.
+    is_slip: bool = False
+    # Whether the CI server has ended it at the time limit.
+    is_killed: bool = False
 
     @property
     def is_true(self) -> bool:
@@ -54,7 +61,7 @@ def outcomes(runs: list[Run], start: float, end: float) -> list[tuple[float, boo
     return sorted((at, is_true) for at, is_true in known if start < at < end)
 
 
-def silence_misses(runs: list[Run], open_at: list[float], start: float, end: float) -> list[str]:
+def silence_misses(runs: list[Run], open_at: list[float], start: float, end: float) -> list[Miss]:
     """`open_at` has the moments at which an incident was seen to be open."""
     known = outcomes(runs, start, end - NOTICE_SECONDS)
     for count, (at, is_true) in enumerate(known, 1):
@@ -63,16 +70,21 @@ def silence_misses(runs: list[Run], open_at: list[float], start: float, end: flo
         if is_true or spoiled < SPOILED_RUNS:
             continue
         if not any(at <= moment <= at + NOTICE_SECONDS for moment in open_at):
-            return [f"{spoiled} of {len(latest)} runs got no true verdict by {at - start:.0f} s, with no incident open"]
+            text = f"{spoiled} of {len(latest)} runs got no true verdict by {at - start:.0f} s, with no incident open"
+            return [Miss(Failure.LATE, text)]
     return []
 
 
-def wrong_verdicts(runs: list[Run], excused_until: float) -> list[str]:
+def wrong_verdicts(runs: list[Run], excused_until: float) -> list[Miss]:
     """A run that began before `excused_until` may have had its tests spoiled. Nothing excuses a wrong green."""
     later = [run for run in runs if run.began_at > excused_until]
-    wrong = {
-        "a broken commit is green": [run for run in runs if run.code == GREEN and not run.is_true],
-        "a good commit is red": [run for run in later if run.is_wrongly_red],
-        "a healthy test is called flaky": [run for run in later if run.calls_a_test_flaky and run.truth == {GREEN}],
-    }
-    return [f"{what} in {len(own)} runs, first in {own[0].name}" for what, own in wrong.items() if own]
+    green = [run for run in runs if run.code == GREEN and not run.is_true]
+    red = [run for run in later if run.is_wrongly_red]
+    flaky = [run for run in later if run.calls_a_test_flaky and run.truth == {GREEN}]
+
+    wrong = [
+        (Failure.WRONG_GREEN, "a broken commit is green", green),
+        (Failure.WRONG_RED, "a good commit is red", red),
+        (Failure.WRONG_RED, "a healthy test is called flaky", flaky),
+    ]
+    return [Miss(failure, f"{what} in {len(own)} runs, first in {own[0].name}") for failure, what, own in wrong if own]
