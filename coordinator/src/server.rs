@@ -13,6 +13,7 @@ use coordinator_config::access::Access;
 use coordinator_config::live::Live;
 use coordinator_http::{App, Entrance};
 use coordinator_node::Node;
+use coordinator_node::events::NewEvent;
 use coordinator_node::raft::identity::{self, Identity};
 use coordinator_node::raft::{data_dir, start_over};
 use coordinator_node::repair::{force_sync, state_recovery};
@@ -536,12 +537,16 @@ fn keep_raft_running(
     })
 }
 
-/// Transfers leadership, then tells the other nodes that this one is leaving on purpose.
+/// Transfers leadership, then tells the observers and the other nodes that this one is leaving on purpose.
 async fn leave_cluster(node: &Node, config: &Config, ended: ServerExit) {
     // Leadership moves before the listeners close, so that the requests in flight here can still be answered.
     if node.hand_over().await {
         tokio::time::sleep(LINGER_AFTER_HANDOVER).await;
     }
+
+    // The observers listen for this event, because the last node to stop has no peer left to pass its goodbye on.
+    let stopping = NewEvent::new("node_stopping", node.node_id(), "the process ends on purpose");
+    node.events().noticed(node.view().term, stopping);
     node.events().close();
 
     // The node says goodbye while it still answers, so that no peer finds it gone before learning why.

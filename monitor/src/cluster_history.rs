@@ -177,6 +177,7 @@ mod tests {
             facts: None,
             expected: None,
             probe: None,
+            goodbye: None,
             service: None,
             address: format!("127.0.0.1:{n}"),
             at,

@@ -103,7 +103,8 @@ impl Service {
         let reader = CoordinatorReader::new(access.clone(), config.secure)?;
         let prober_of = |url: &str| ClientProber::new(url, access.clone(), config.timeout);
         let client_prober = config.client_url.as_deref().map(prober_of).transpose()?;
-        let scraper = Scraper::with_access(config.nodes.clone(), config.timeout, access, config.secure)?;
+        let scraper = Scraper::with_access(config.nodes.clone(), config.timeout, access, config.secure)?
+            .listening_for_goodbyes()?;
 
         let journal = config.output_dir.as_deref().map(Journal::open).transpose()?;
         let history_file = config.output_dir.as_deref().map(|folder| folder.join(crate::history::FILE));

@@ -51,6 +51,8 @@ pub(super) struct Blackout {
     starts: BTreeMap<String, Timestamp>,
     /// The nodes whose processes are older than the blackout.
     survivors: BTreeSet<String>,
+    /// The nodes that had announced their stop.
+    stopped: BTreeSet<String>,
 }
 
 impl Blackout {
@@ -62,6 +64,7 @@ impl Blackout {
             saw_outage: false,
             starts: BTreeMap::new(),
             survivors: BTreeSet::new(),
+            stopped: BTreeSet::new(),
         }
     }
 
@@ -69,6 +72,9 @@ impl Blackout {
     /// node reported before this round.
     fn classify_nodes(&mut self, view: &ClusterView, boot_nonces: &BTreeMap<String, String>) {
         self.saw_outage |= view.service.is_out();
+        let stopped = view.nodes.iter().filter(|node| node.stopped_at.is_some());
+        self.stopped.extend(stopped.map(|node| node.name().to_owned()));
+
         for (node, report) in view.reporting() {
             let name = node.name();
             self.answered_at.get_or_insert(view.at);
@@ -158,8 +164,8 @@ impl Blackout {
     }
 
     /// Builds a finding that names the restarted nodes, and every other voter that is not a known survivor. Its
-    /// cause is `Unreachable` if anything shows that the hosts were down, and `Crashed` otherwise. `were_unreachable`
-    /// means that a record already says that hosts were unreachable.
+    /// cause is `Stopped` if they all announced that, `Unreachable` if anything shows that the hosts were down, and
+    /// `Crashed` otherwise. `were_unreachable` means that a record already says that hosts were unreachable.
     fn finding(&self, view: &ClusterView, were_unreachable: bool) -> Finding {
         let maybe_down_voters = view.quorum.voters.iter().filter(|voter| !self.survivors.contains(*voter));
         let nodes = Vec::from_iter(BTreeSet::from_iter(self.starts.keys().chain(maybe_down_voters).cloned()));
@@ -170,7 +176,9 @@ impl Blackout {
 
         // Assume a crash at first, because the search for reboots needs a finding.
         let mut finding = Finding::first_seen(Cause::Crashed, nodes, evidence.collect(), view.at);
-        if were_unreachable || self.shows_hosts_were_down(view, &finding) {
+        if finding.nodes.iter().all(|node| self.stopped.contains(node)) {
+            finding.cause = Cause::Stopped;
+        } else if were_unreachable || self.shows_hosts_were_down(view, &finding) {
             finding.cause = Cause::Unreachable;
             finding.kind = finding.cause.kind();
         }
@@ -287,14 +295,16 @@ impl Recorder {
         runs: &[RunRecord],
     ) -> ServiceSpan {
         // Reuse a record from the time of the blackout: the newest about unreachable hosts, or else the newest about a
-        // crash or a hang. If there is none, open a record. A record about absent pods comes first. It keeps its
+        // crash, a stop or a hang. If there is none, open a record. A record about absent pods comes first. It keeps its
         // cause, and so does one about a hang.
         let unreachable_index = self.newest_record_during(blackout, Cause::Unreachable);
         let finding = blackout.finding(view, unreachable_index.is_some());
         let hang_index = self.hang_ended_by(blackout, &finding);
         let blocked_index = self.absent_pods_during(blackout, &finding, view);
         let crash_index = self.newest_record_during(blackout, Cause::Crashed);
-        let reused_index = blocked_index.or(unreachable_index).or(crash_index).or(hang_index);
+        let stop_index =
+            self.newest_record_during(blackout, Cause::Stopped).filter(|_| finding.cause == Cause::Stopped);
+        let reused_index = blocked_index.or(unreachable_index).or(crash_index).or(stop_index).or(hang_index);
 
         let index = match reused_index {
             Some(index) => index,

@@ -89,6 +89,7 @@ impl Observer {
                 .map_err(|e| setup_error("access to the nodes", e.to_string()))?;
         let answer_limit = interval.clamp(MIN_ANSWER, MAX_ANSWER);
         let scraper = Scraper::with_access(Vec::new(), MIN_ANSWER, access, config.enable_tls)
+            .and_then(Scraper::listening_for_goodbyes)
             .map_err(|e| setup_error("scraper", e.to_string()))?;
         Ok(Observer {
             scraper,

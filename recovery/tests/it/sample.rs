@@ -112,6 +112,7 @@ pub fn look_with(
             facts: None,
             expected: Some(id.clone()),
             probe: None,
+            goodbye: None,
             address: format!("{id}:1"),
             at,
             took_ms: 1.0,

@@ -5,7 +5,7 @@
 //! says nothing about the process. Only a refused connection can show that a node is down.
 
 use api::access::TokenRefusal;
-use api::cluster::Report;
+use api::cluster::{Goodbye, Report};
 use api::probe::{Phase, ProbeFailure};
 use api::report::{FullReport, NodeFacts};
 use api::service::{MAX_DAEMONS, MAX_NOTES, Service};
@@ -52,6 +52,9 @@ pub struct NodeReport {
     pub access: Option<AccessRules>,
     /// The node's last probe, if a recent one has ended.
     pub probe: Option<Probe>,
+    /// If there is no report: the goodbye that the observer itself has heard from the last process that gave one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub goodbye: Option<Goodbye>,
 }
 
 impl NodeReport {
@@ -69,6 +72,7 @@ impl NodeReport {
             facts: None,
             expected: None,
             probe: None,
+            goodbye: None,
         }
     }
 

@@ -4,6 +4,7 @@
 //! other. The body is read up to a bound. Proxies of the environment are not used and redirects are not
 //! followed: the address asked is the address that answers, unless a [`Relay`] says otherwise.
 
+mod goodbyes;
 mod relayed;
 
 pub use relayed::Relay;
@@ -19,6 +20,7 @@ use client::http::Access;
 use client::member::{self, Unconfirmed};
 use client::names::{self, Unresolved};
 use futures_util::{StreamExt, stream};
+use goodbyes::Goodbyes;
 use jiff::Timestamp;
 use otlp::SpanKind;
 use std::collections::{BTreeMap, HashMap};
@@ -63,6 +65,8 @@ pub enum ScraperError {
 pub struct Scraper {
     http: reqwest::Client,
     prober: Arc<tokio::sync::Mutex<Prober>>,
+    /// `None` unless the scraper listens for goodbyes.
+    goodbyes: Option<Arc<tokio::sync::Mutex<Goodbyes>>>,
     /// The nodes' authentication settings, by address.
     known_access: Arc<tokio::sync::Mutex<HashMap<String, KnownAccess>>>,
     /// The scraper's own token and CA.
@@ -102,6 +106,7 @@ impl Scraper {
         let mut scraper = Scraper {
             http,
             prober,
+            goodbyes: None,
             known_access: Arc::default(),
             access,
             secure,
@@ -111,6 +116,12 @@ impl Scraper {
         };
         scraper.watch(nodes.into_iter().map(Target::seed).collect());
         Ok(scraper)
+    }
+
+    /// Also listens between the rounds, for a node to announce its stop. That is of use to an observer that keeps running.
+    pub fn listening_for_goodbyes(self) -> Result<Self, ScraperError> {
+        let goodbyes = Goodbyes::new(self.access.clone(), self.secure)?;
+        Ok(Scraper { goodbyes: Some(Arc::new(goodbyes.into())), ..self })
     }
 
     /// Asks these nodes from the next round on; a repeated address is asked once.
@@ -178,7 +189,12 @@ impl Scraper {
                 Some(_) => None,
             };
         }
-        answers.into_iter().map(|(_, answer)| answer).collect()
+
+        let mut answers = Vec::from_iter(answers.into_iter().map(|(_, answer)| answer));
+        if let Some(goodbyes) = &self.goodbyes {
+            goodbyes.lock().await.add_to(&mut answers);
+        }
+        answers
     }
 
     /// Asks one node for its report, and then for its authentication settings.

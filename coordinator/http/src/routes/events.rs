@@ -187,10 +187,13 @@ impl Listener {
             if !self.unsent.is_empty() {
                 continue;
             }
+
+            // A node closes its streams right after its last event, which must still be sent.
             tokio::select! {
-                () = closed.cancelled() => return None,
+                biased;
                 () = tokio::time::sleep_until(self.ends_at) => return None,
                 changed = self.wake.changed() => changed.ok()?,
+                () = closed.cancelled() => return None,
             }
         }
     }

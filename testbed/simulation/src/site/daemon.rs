@@ -374,6 +374,7 @@ impl World {
                 access: None,
                 stated: None,
                 facts: Some(Default::default()),
+                goodbye: None,
                 expected: Some(name(at)),
                 probe: Some(mind.probes.record(at, self.failing_phase(&outcome), now)),
                 address: address(at),

@@ -1,5 +1,6 @@
 //! What is done on purpose is no fault: stops that were announced, leadership that moves on request.
 
+use crate::Cause;
 use crate::detectors::finding::{FaultKind, Finding, Severity};
 use crate::evidence::report::ScrapeFailure;
 use crate::fixture::{Answers, Scene, only, reports};
@@ -63,6 +64,38 @@ fn a_goodbye_outlives_the_peers_that_heard_it() {
     quiet(&scene.rounds(3, |a| left(a, 3, &[1], 1.0)).1);
     // The peer that was told is a new process now, and knows nothing.
     quiet(&scene.rounds(10, |a| left(a, 3, &[], 0.0)).1);
+}
+
+/// Node `n` is gone, and only the observer has heard its goodbye.
+fn left_alone(answers: &mut Answers, n: usize) {
+    answers.kill(n);
+    answers.0[n - 1].goodbye = Some(Goodbye { boot_nonce: format!("boot-{n}"), ago_ms: 0 });
+}
+
+#[test]
+fn of_nodes_that_go_together_only_those_without_a_goodbye_have_crashed() {
+    let (_, findings) = Scene::new(3).calm(2).rounds(2, |a| {
+        left_alone(a, 1);
+        left_alone(a, 2);
+        a.kill(3);
+    });
+
+    let causes = Vec::from_iter(findings.iter().map(|finding| finding.cause));
+    assert_eq!(causes, [Cause::Stopped, Cause::Stopped, Cause::Crashed]);
+    assert!(findings.iter().all(|finding| finding.severity == Severity::Critical));
+}
+
+#[test]
+fn a_goodbye_that_reached_no_peer_counts_unless_they_hear_the_node() {
+    let mut scene = Scene::new(3);
+    scene.calm(2);
+    quiet(&scene.rounds(3, |a| left_alone(a, 3)).1);
+
+    let (view, _) = scene.round(|a| {
+        left_alone(a, 3);
+        a.report(1).status.peers.iter_mut().for_each(|peer| peer.reachable = true);
+    });
+    assert_eq!(view.nodes[2].stopped_at, None);
 }
 
 #[test]

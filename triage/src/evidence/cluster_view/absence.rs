@@ -1,8 +1,9 @@
 //! PURE. Builds the view of one node, and works out what it means if the node gives no report.
 //!
 //! Such a node may be dead, unreachable, busy, or stopped on purpose. Its peers' reports show whether they still hear
-//! it, and whether it sent them a *goodbye*, which announces an orderly stop. A goodbye counts only for the process that
-//! sent it, so that a crash after a restart is not mistaken for the earlier stop.
+//! it, and whether it sent them a *goodbye*, which announces an orderly stop. The observer may also have heard the
+//! goodbye itself. It counts only for the process that sent it, so that a crash after a restart is not mistaken for the
+//! earlier stop.
 //!
 //! An *answer* ([`NodeReport`]) is the result of asking one address. It holds either a report or a failure.
 
@@ -35,7 +36,7 @@ pub(super) fn view(answer: &NodeReport, all: &[NodeReport], memory: &Memory) -> 
 
     let peer_reports = reports_about(node_id.as_deref(), &answer.address, all);
     let stopped_at = if failure.as_ref().is_some_and(may_be_stopped) {
-        last_goodbye_at(&peer_reports, remembered, answer.at)
+        last_goodbye_at(answer, &peer_reports, remembered)
     } else {
         None
     };
@@ -164,21 +165,24 @@ fn state_without_report(
 /// The time from the previous round is kept if no peer reports the goodbye any more. It is dropped if a peer hears the
 /// node without having had a goodbye, because that shows a new process.
 fn last_goodbye_at(
+    answer: &NodeReport,
     peer_reports: &[PeerReport],
     remembered: Option<&LastKnownNode>,
-    now: Timestamp,
 ) -> Option<Timestamp> {
+    let is_back = peer_reports.iter().any(|(_, peer)| peer.reachable && peer.goodbye.is_none());
+    let heard_by_observer = answer.goodbye.as_ref().filter(|_| !is_back);
+
     // If the last process is unknown, any goodbye counts.
     let is_last_process =
         |nonce: &str| remembered.is_none_or(|known| known.boot_nonce.is_empty() || known.boot_nonce == nonce);
     let reported_at = peer_reports
         .iter()
         .filter_map(|(_, peer)| peer.goodbye.as_ref())
+        .chain(heard_by_observer)
         .filter(|goodbye| is_last_process(&goodbye.boot_nonce))
-        .map(|goodbye| now - SignedDuration::from_millis(i64::try_from(goodbye.ago_ms).unwrap_or(0)))
+        .map(|goodbye| answer.at - SignedDuration::from_millis(i64::try_from(goodbye.ago_ms).unwrap_or(0)))
         .max();
     let known_at = remembered.and_then(|known| known.stopped_at);
-    let is_back = peer_reports.iter().any(|(_, peer)| peer.reachable && peer.goodbye.is_none());
 
     // The computed time varies with how long the answers took, so the known time is kept unless the new one is at least
     // a second later.

@@ -2,8 +2,9 @@
 //!
 //! Only running nodes report maintenance, so the observer remembers it while the nodes are stopped.
 //!
-//! A node that shuts down normally *announces* its stop to its peers. But the last node to stop has no peer left to
-//! tell. So in maintenance, a stop is *planned* if it was announced, or if no peer could have seen it. There are two limits:
+//! A node that shuts down normally *announces* its stop. But the last node to stop has no peer left to tell, and the
+//! observer may not have been listening. So in maintenance, a stop is *planned* if it was announced, or if no peer could
+//! have seen it. There are two limits:
 //!
 //! - A stop counts as planned only for a while, and only briefly if no node at all has announced a stop.
 //! - A stop never counts as planned if the node's host shows a crash.

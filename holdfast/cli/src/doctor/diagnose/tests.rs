@@ -64,6 +64,7 @@ fn changed(change: impl FnOnce(&mut [NodeObservation])) -> Vec<Complaint> {
             facts: None,
             expected: None,
             probe: None,
+            goodbye: None,
             address: node.address.clone(),
             at,
             took_ms: 1.0,
