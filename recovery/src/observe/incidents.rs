@@ -137,6 +137,12 @@ pub(crate) fn findings_of(observation: &Observation, history: &IncidentHistory) 
     let is_absent = |id: &str| has_absent_pod(id, observation);
     for (id, view) in observation.nodes.iter().filter(|(id, _)| !is_absent(id)) {
         if let Some((mut finding, proof)) = explain_silence(id, view, observation) {
+            // A new pod is silent while it starts, and the daemon's first rounds come before its first survey.
+            let may_come = matches!(proof, Proof::Alive { .. } | Proof::Pending(_));
+            if may_come && observation.cluster.awaits_name(id) {
+                continue;
+            }
+
             // A dead process whose last start has failed is in a crash loop.
             if proof == Proof::Dead
                 && let Some(error) =

@@ -350,6 +350,32 @@ fn a_watched_pod_that_is_replaced_gets_no_plan() {
     assert!(diagnose(&look).is_empty());
 }
 
+/// As at a first installation, or in a rollout that replaces the daemon too.
+#[test]
+fn a_pod_that_is_new_to_the_daemon_has_crashed_only_if_its_container_has_ended() {
+    let has_crashed = |node: NodeView| {
+        let answer = triage::NodeReport {
+            expected: Some("n1".into()),
+            ..triage::NodeReport::new(
+                "n1:1".into(),
+                Default::default(),
+                1.0,
+                Err(triage::ScrapeFailure::Refused),
+            )
+        };
+        let input = triage::observer::Input { reports: vec![answer], is_in_pod: true, ..Default::default() };
+        let (first_view, _) = recovery::observe::incidents::detector(Default::default()).detect(&input);
+
+        let mut look = look(1_000, [node, well("n2"), well("n3")]);
+        std::sync::Arc::make_mut(&mut look.cluster).awaited = first_view.awaited;
+        diagnose(&look).iter().any(|incident| incident.cause == triage::Cause::Crashed)
+    };
+
+    assert!(!has_crashed(crate::sample::refusing(ProcessState::Pending { why: "not started yet".into() })));
+    assert!(!has_crashed(crate::sample::refusing(ProcessState::Running { pid: None })));
+    assert!(has_crashed(dead()));
+}
+
 /// Its successor would come from the template that has just failed.
 #[test]
 fn a_crashed_pod_is_not_deleted_during_a_failed_rollout() {
