@@ -165,9 +165,13 @@ fn stale_leader(claim: &LeaderClaim, now: &ClusterView, window: &Window, limits:
         return None;
     }
 
+    // A leader checks its quorum once per election timeout, so it may need two to notice the loss. A third is the margin.
+    let election_ms = now.service_of(&claim.node_id).map_or(0, |service| service.election_timeout_ms);
+    let step_down_seconds = limits.stale_leader_seconds.max(3.0 * election_ms as f64 / 1e3);
+
     // A node reports its new term at once, but tells its peers only after a sync. The leader may hear nothing until the
     // candidate and then a voter have synced.
-    let allowed_seconds = limits.stale_leader_seconds + 2.0 * slowest_sync_seconds(now, window, limits);
+    let allowed_seconds = step_down_seconds + 2.0 * slowest_sync_seconds(now, window, limits);
     let has_lasted = |held: &super::Streak| held.at_least(limits.confirmations, allowed_seconds);
     let (held, why) = if has_lasted(&outdated) {
         (outdated, format!("still leads term {} while term {} is known", claim.term, now.highest_term))

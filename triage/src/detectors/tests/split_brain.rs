@@ -62,6 +62,18 @@ fn a_leader_gets_the_time_for_two_slow_syncs_to_learn_of_a_new_term() {
 }
 
 #[test]
+fn the_last_node_of_a_backup_gets_its_election_timeouts_to_step_down() {
+    let is_stale_after = |rounds| {
+        let (_, findings) = Scene::new(3).calm(2).rounds(rounds, |a| {
+            a.kill(1).kill(3).service(2).election_timeout_ms = 1_500;
+        });
+        findings.iter().any(|finding| finding.cause == crate::Cause::StaleLeader)
+    };
+    assert!(!is_stale_after(4));
+    assert!(is_stale_after(6));
+}
+
+#[test]
 fn a_term_may_be_led_again_only_after_every_node_was_stopped() {
     let has_two_leaders = |findings: Vec<crate::Finding>| {
         findings.iter().any(|finding| finding.cause == crate::Cause::TwoLeaders)
