@@ -7,8 +7,8 @@ use crate::process;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The commit of 0.3.0, the latest release. The upgrade tests start on it.
-pub const PREVIOUS_RELEASE: &str = "d1c87e1";
+/// The commit of 0.4.0, the latest release. The upgrade tests start on it.
+pub const PREVIOUS_RELEASE: &str = "9eaf0cb";
 /// The commit of 0.2.0. On its sites, the monitor shares a user with other services, and its CA has no limits.
 pub const BEFORE_SEPARATE_CREDENTIALS: &str = "32810c5";
 /// The commit of 0.1.1. A node that is upgraded from it migrates its history.

@@ -220,12 +220,10 @@ def round_trip(cluster: Cluster, released: Path, python: Path) -> None:
     run_suites(cluster, python)
     released_version = machine_version(cluster)
 
-    cluster.programs = current
-    assert "earlier release" in holdfast(cluster, "upgrade finalize", exit_code=1)
     switch_programs(cluster, current)
     run_suites(cluster, python)
+    holdfast(cluster, "submit --cwd / --wait typo.txt", exit_code=1)
     lose_worker(cluster, "command")
-    assert FINALIZE in holdfast(cluster, "submit --cwd / --wait typo.txt", exit_code=1)
     assert machine_version(cluster) == released_version
 
     # One node goes back with a snapshot that the new program wrote, and the others with its log entries.
@@ -280,6 +278,7 @@ def under_load(cluster: Cluster, released: Path, python: Path) -> None:
     cluster.serve("recovery", "monitor")
     cluster.ask("recovery", "/api/brake", {"on": True, "why": "the test restarts the nodes"})
     start_worker(cluster)
+    released_version = machine_version(cluster)
 
     is_over = threading.Event()
     outputs: list[str] = []
@@ -307,7 +306,7 @@ def under_load(cluster: Cluster, released: Path, python: Path) -> None:
                 ledger.check()
 
             until("no obstacle", lambda: "obstacle" not in cluster.ask("node-1", "/api/cluster/upgrade"))
-            assert not cluster.ask("node-1", "/api/cluster/upgrade")["finalized"]
+            assert machine_version(cluster) == released_version
             assert json.loads(holdfast(cluster, "upgrade finalize --json"))["finalized"]
             await_two_runs()
         finally:
@@ -359,10 +358,9 @@ def alerts(cluster: Cluster, released: Path) -> None:
     incident = f"/api/incidents/{sent['incident']}"
     until("the daemon's steps", lambda: "Held back" in json.dumps(cluster.ask("monitor", incident)["timeline"]))
 
-    # The new monitor adds the alert to that incident, but knows that it may have missed others.
+    # The new monitor continues that incident, with its alert.
     restart("monitor", current)
     until("the alert to show", lambda: cluster.ask("monitor", incident)["who_was_told"]["reach"] == "told")
-    assert cluster.ask("monitor", incident)["alerts"]["coverage"] == "earlier_release"
     written = audit()
     assert "s3cret" not in json.dumps([written, cluster.ask("monitor", incident)])
 
