@@ -54,10 +54,11 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         Finding::new(cause, Severity::Warning, held, nodes, evidence).with_detail(Detail::SlowWrites)
     };
 
-    // A starved process is late with its syncs and its answers too, so the hosts are judged first.
-    let mut culprits = starved_voters(leader, now);
+    // Syncs and round trips can be compared with the commits' time. A wait for CPU can't, and is common on a busy host,
+    // so it is blamed only if they explain nothing.
+    let mut culprits = late_voters(leader, measured_from, now, commit_ms);
     if culprits.is_empty() {
-        culprits = late_voters(leader, measured_from, now, commit_ms);
+        culprits = starved_voters(leader, now);
     }
     if culprits.is_empty() {
         // An outage has its own finding, which must not be taken for this milder one.

@@ -103,9 +103,10 @@ fn a_slow_link_of_the_leader_is_not_blamed_on_the_followers() {
 }
 
 #[test]
-fn a_starved_host_is_named_and_not_its_disk() {
+fn a_busy_host_is_blamed_only_if_no_disk_explains_the_delay() {
     let starved = |answers: &mut Answers| answers.service(1).cpu_wait_percent = 45.0;
-    assert_warns(&Site::new(1).rounds(12, 300.0, [150.0, 1.0, 1.0], starved), Cpu, &[1]);
+    assert_warns(&Site::new(1).rounds(12, 300.0, [20.0, 1.0, 1.0], starved), Cpu, &[1]);
+    assert_warns(&Site::new(1).rounds(12, 300.0, [300.0, 1.0, 1.0], starved), SlowDisk, &[1]);
 }
 
 #[test]
