@@ -32,14 +32,31 @@ pub struct Monitor {
 /// Why the monitor is of no use to the daemon.
 pub(crate) struct MonitorFault {
     pub(crate) why: String,
-    /// True if the monitor answered with a 4xx status, or a certificate was not accepted.
-    pub(crate) is_refusal: bool,
+    pub(crate) kind: MonitorFaultKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MonitorFaultKind {
+    /// The monitor answered with a 4xx status, or a certificate was not accepted.
+    Refusal,
+    /// The monitor answers, but reaches no node.
+    Blind,
+    Other,
 }
 
 impl MonitorFault {
     /// A fault for which there is no HTTP status. Only the error's text shows whether a certificate was not accepted.
     fn from_error(why: String) -> MonitorFault {
-        MonitorFault { is_refusal: program::certificate_fault(&why).is_some(), why }
+        let is_refusal = program::certificate_fault(&why).is_some();
+        MonitorFault::unanswered(why, is_refusal)
+    }
+
+    /// The daemon got no verdict.
+    fn unanswered(why: String, is_refusal: bool) -> MonitorFault {
+        MonitorFault {
+            why,
+            kind: if is_refusal { MonitorFaultKind::Refusal } else { MonitorFaultKind::Other },
+        }
     }
 }
 
@@ -68,21 +85,25 @@ impl Monitor {
             sent.map_err(|error| MonitorFault::from_error(program::error_chain(&error.without_url())))?;
         let status = answer.status();
         if !status.is_success() {
-            return Err(MonitorFault {
-                why: format!("the answer was {status}"),
-                is_refusal: status.is_client_error(),
-            });
+            return Err(MonitorFault::unanswered(
+                format!("the answer was {status}"),
+                status.is_client_error(),
+            ));
         }
         let read = client::body::json::<MonitorAnswer>(answer).await;
         let answer = read.map_err(|_| MonitorFault::from_error("the answer is not a monitor's".into()))?;
 
-        // A monitor that reaches no node passes this check, because it reports that problem itself.
+        let Some(id) = cluster_id else { return Ok(()) };
+        if answer.is_blind() {
+            let why = "that monitor gets no report from any node".to_owned();
+            return Err(MonitorFault { why, kind: MonitorFaultKind::Blind });
+        }
+        // The monitor knows why it sees no node, and the daemon passes that on as an incident.
         if answer.sees_no_cluster() {
             return Ok(());
         }
 
         // Check that the verdict is fresh, and about this cluster. The clusters are compared by id, not by address.
-        let Some(id) = cluster_id else { return Ok(()) };
         let no_addresses: &[String] = &[];
         match answer.verdict_on(&[id], no_addresses) {
             Ok(_) => Ok(()),
@@ -140,6 +161,28 @@ fn problems_in(line: &[u8]) -> Option<serde_json::Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// What the check finds if the monitor sees no node, and has an incident with this cause.
+    async fn fault_of_monitor_without_nodes(cause: triage::Cause) -> Option<MonitorFaultKind> {
+        let answer = serde_json::json!({"service": {"state": "unknown", "headline": ""}, "cluster_ids": [],
+            "incidents": [{"cause": cause, "nodes": [], "severity": "warning", "summary": "", "evidence": [],
+                "instruction": "", "needs_operator": true}]});
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let verdict = move || std::future::ready(axum::Json(answer.clone()));
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(verdict)).into_future());
+
+        let http = client::http::marked().no_proxy().build().unwrap();
+        let monitor = Monitor { http, access: Access::default(), url };
+        monitor.check_usable(Some("a cluster".into())).await.err().map(|fault| fault.kind)
+    }
+
+    #[tokio::test]
+    async fn a_monitor_that_sees_no_node_fails_the_check_unless_the_daemon_passes_its_reason_on() {
+        let shut_out = fault_of_monitor_without_nodes(triage::Cause::Unreachable).await;
+        assert_eq!(shut_out, Some(MonitorFaultKind::Blind));
+        assert_eq!(fault_of_monitor_without_nodes(triage::Cause::TokenRefused).await, None);
+    }
 
     #[tokio::test]
     async fn a_new_problem_in_the_monitors_stream_raises_a_suspicion() {

@@ -16,7 +16,7 @@ mod restart;
 
 use crate::act::Actuators;
 use crate::config::{Config, LoadedConfig};
-use crate::observe::monitor::{Monitor, MonitorFault};
+use crate::observe::monitor::{Monitor, MonitorFaultKind};
 use crate::status::Shared;
 use api::protection::{Answer, Safeguard};
 use listener::expiry::Authority;
@@ -133,10 +133,8 @@ async fn watch_monitor(mut monitor: Monitor, config: Config, shared: Arc<Shared>
                 let is_excused = began.elapsed() < MONITOR_GRACE || shared.published.read().may_be_cut_off();
                 let answer = if is_excused { Answer::Unknown } else { Answer::No };
                 let evidence = format!("{who} can't use its `monitor_url`: {}", fault.why);
-                let failed = Safeguard::Monitor.check(&who, answer, evidence).remedy(
-                    "Start the monitor, or correct `monitor_url`, `monitor_token_file` and `monitor_ca_path` in the daemon's config.",
-                );
-                checks::publish(failed, reason_for(&fault, has_answered));
+                let failed = Safeguard::Monitor.check(&who, answer, evidence).remedy(remedy_for(fault.kind));
+                checks::publish(failed, reason_for(fault.kind, has_answered));
             }
         }
         tokio::time::sleep(checks::INTERVAL).await;
@@ -147,6 +145,18 @@ async fn watch_monitor(mut monitor: Monitor, config: Config, shared: Arc<Shared>
 ///
 /// If the monitor has answered before and does not refuse the daemon, it has gone away, and another alert reports that.
 /// Otherwise the daemon's config is probably wrong, which an operator must correct.
-fn reason_for(fault: &MonitorFault, has_answered: bool) -> Reason {
-    if has_answered && !fault.is_refusal { Reason::MonitorGone } else { Reason::MonitoringBroken }
+fn reason_for(fault: MonitorFaultKind, has_answered: bool) -> Reason {
+    match fault {
+        MonitorFaultKind::Blind => Reason::MonitorBlind,
+        MonitorFaultKind::Other if has_answered => Reason::MonitorGone,
+        MonitorFaultKind::Other | MonitorFaultKind::Refusal => Reason::MonitoringBroken,
+    }
+}
+
+fn remedy_for(fault: MonitorFaultKind) -> &'static str {
+    if fault == MonitorFaultKind::Blind {
+        "Check the firewall and the network between the monitor's host and the nodes, and `nodes` in the monitor's config."
+    } else {
+        "Start the monitor, or correct `monitor_url`, `monitor_token_file` and `monitor_ca_path` in the daemon's config."
+    }
 }

@@ -184,6 +184,7 @@ fn usual_step(reason: Reason) -> &'static str {
         }
         DeliveryFailed => "Send a test alert with `holdfast drill page`.",
         MonitoringBroken => "Check that the part that the evidence names is running, and can be reached.",
+        MonitorBlind => "Check the firewall and the network between the monitor's host and the nodes.",
         MonitorGone => "Start the monitor, or repair the network to its host.",
         UnitDisabled => "Enable the unit that the evidence names, with `systemctl enable` on its host.",
         FilesChanged => {

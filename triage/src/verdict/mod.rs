@@ -7,7 +7,7 @@ use crate::account::{Account, NextStep, Repair, RepairProgress};
 use crate::detectors::finding::{Finding, Severity};
 use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::{ClusterView, ServiceHealth, ServiceState};
-use crate::ledger::{Incident, IncidentFacts};
+use crate::ledger::{Claim, Incident, IncidentFacts, RepairState};
 use crate::observer::Round;
 use crate::protection::Protection;
 use serde::{Deserialize, Serialize};
@@ -58,6 +58,15 @@ impl MonitorAnswer {
     /// Whether no node of a cluster has given the monitor its report.
     pub fn sees_no_cluster(&self) -> bool {
         self.cluster_ids.is_empty()
+    }
+
+    /// Whether the monitor sees no node, and has nothing that a daemon would pass on. It has something if it knows of an
+    /// outage, or that its credentials are at fault.
+    pub fn is_blind(&self) -> bool {
+        let claims = Claim::of_monitor(&self.verdict);
+        self.sees_no_cluster()
+            && self.verdict.service.state == ServiceState::Unknown
+            && claims.iter().all(|claim| claim.state == RepairState::Unstated)
     }
 
     /// The verdict, if it is fresh and about the cluster with one of these `ids`. If either side knows no cluster id,

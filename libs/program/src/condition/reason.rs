@@ -350,6 +350,14 @@ reasons! {
         headline: "PROGRAM can't get through to a part of the monitoring",
         meaning: "Calls to or from Prometheus, Alertmanager, a webhook or the monitor fail.",
     }
+    MonitorBlind {
+        name: "monitor_blind",
+        area: Cluster,
+        patience_seconds: 45,
+        needs_operator: true,
+        headline: "the monitor reaches no node, although a recovery daemon does",
+        meaning: "The monitor answers a daemon, but gets no report from the nodes that the daemon sees.",
+    }
     MonitorGone {
         name: "monitor_gone",
         area: Cluster,
