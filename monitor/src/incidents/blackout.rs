@@ -42,7 +42,7 @@ pub(super) struct Blackout {
     /// When the blackout began. Once it is proven to be an outage, this is when the outage began.
     pub(super) from: Timestamp,
     /// How the previous monitor ended. None if the monitor kept running during the blackout.
-    monitor_end: Option<AbruptEnd>,
+    pub(super) monitor_end: Option<AbruptEnd>,
     /// When the first node reported again.
     answered_at: Option<Timestamp>,
     /// Whether a round has shown the cluster refusing tasks since the blackout began.

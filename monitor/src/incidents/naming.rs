@@ -270,7 +270,10 @@ impl TrackedIncident {
     /// Whether the finding only says that an unreachable host of this record is back, and has yet to start its node.
     pub(super) fn is_host_back(&self, finding: &Finding) -> bool {
         let has_just_returned = |node: &String| {
-            self.naming.unreached_at.get(node).is_some_and(|at| finding.since <= *at + MARGIN)
+            self.naming
+                .unreached_at
+                .get(node)
+                .is_some_and(|at| finding.since.duration_since(*at).abs() <= MARGIN)
         };
         // The crash must be newer than the record. Otherwise the crash is why the node seemed unreachable: a container
         // that has ended does not even refuse connections.

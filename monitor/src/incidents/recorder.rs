@@ -439,10 +439,11 @@ impl Recorder {
     /// node, but is a part of the same incident.
     pub(super) fn index_of_returning_host(&self, finding: &Finding) -> Option<usize> {
         // `is_host_back` recognizes only hosts that the monitor saw as unreachable. If the monitor lost power too, some
-        // hosts may have returned before the monitor did. So a crash that began after the start of a blackout belongs
-        // to any open record about unreachable hosts.
-        let follows_blackout =
-            self.blackout.as_ref().is_some_and(|blackout| finding.since > blackout.from + FLICKER);
+        // hosts may have returned before the monitor did. A crash that began after the start of such a blackout
+        // belongs to any open record about unreachable hosts.
+        let follows_blackout = self.blackout.as_ref().is_some_and(|blackout| {
+            blackout.monitor_end.is_some() && finding.since > blackout.from + FLICKER
+        });
         let is_crash_after_blackout = follows_blackout && finding.cause == Cause::Crashed;
 
         self.tracked.iter().rposition(|tracked| {

@@ -111,6 +111,10 @@ pub struct NodeView {
     /// and now accepts none. A stalled process behaves like that, and a network failure does not.
     #[serde(default)]
     pub queue_is_full: bool,
+    /// Whether the node took a connection without answering, right after a round in which it took none. A network that
+    /// returns during a round looks like that, so it is no sign of a stalled process yet.
+    #[serde(default)]
+    pub has_connected_late: bool,
     /// When the node announced an orderly stop; none while it reports, or once a newer process of the node was seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_at: Option<Timestamp>,
@@ -151,7 +155,8 @@ impl NodeView {
 
     /// Whether its host takes connections, or did until the queue was full, and no report arrives.
     pub fn accepts_silently(&self) -> bool {
-        self.queue_is_full || matches!(self.failure, Some(ScrapeFailure::TimedOut { connected: true, .. }))
+        let has_connected = matches!(self.failure, Some(ScrapeFailure::TimedOut { connected: true, .. }));
+        self.queue_is_full || (has_connected && !self.has_connected_late)
     }
 
     /// Whether the node accepts connections, but answers neither the request for its report nor the probe. The silence

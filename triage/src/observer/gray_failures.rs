@@ -156,6 +156,35 @@ fn a_firewall_that_spares_open_connections_is_found_by_the_probe() {
 }
 
 #[test]
+fn a_firewall_that_shuts_the_observer_out_is_no_outage_and_no_hosts_fault() {
+    // A request on an open connection gets no answer when the rule comes, and a connection is made too late for an
+    // answer when it goes. The probes' failures outlast it.
+    let mut rounds = vec![Some(NO_ANSWER)];
+    rounds.extend(vec![Some(NO_CONNECTION); 20]);
+    rounds.extend([Some(NO_ANSWER), None, None]);
+
+    let mut site = Site::new(3);
+    for (index, failure) in rounds.into_iter().enumerate() {
+        let round = site.round(|answers, _| {
+            for n in 1..=3 {
+                answers.0[n - 1].probe = None;
+                if index > 0 {
+                    fail_probe(answers, n, Phase::Connect);
+                }
+                if let Some(failure) = &failure {
+                    answers.fail(n, failure.clone());
+                }
+            }
+        });
+
+        assert!(!round.view.service.is_out(), "round {index}");
+        let is_about_observer = |finding: &Finding| finding.cause == Unreachable && finding.nodes.is_empty();
+        assert!(round.findings.iter().all(is_about_observer), "round {index}: {:#?}", round.findings);
+        assert_eq!(round.findings.len(), usize::from((2..=21).contains(&index)), "round {index}");
+    }
+}
+
+#[test]
 fn lost_hosts_are_one_incident_that_forbids_no_restart() {
     let verdict =
         Site::new(5).watch(20, |answers| [4, 5].into_iter().for_each(|n| silence(answers, n, NO_CONNECTION)));

@@ -70,6 +70,22 @@ async fn a_power_cut_is_one_record_of_all_hosts_and_one_outage() {
     assert_eq!((spent.not_serving, spent.unknown), (35.0, 0.0));
 }
 
+/// As with containers, whose ports don't even refuse connections once they have stopped.
+#[tokio::test]
+async fn nodes_that_all_said_goodbye_are_recorded_as_stopped() {
+    let mut watch = Watch::start().await;
+    watch.rounds(25, |a| {
+        power_off(a, &[1, 2, 3]);
+        for (n, answer) in (1..).zip(&mut a.0) {
+            let ago_ms = answer.at.duration_since(after(6.0)).as_millis() as u64;
+            answer.goodbye = Some(api::cluster::Goodbye { boot_nonce: format!("boot-{n}"), ago_ms });
+        }
+    });
+    watch.rounds(20, |a| all_started(a, [31.0; 3]));
+
+    assert_eq!(extents(&watch), [(Cause::Stopped, 3, 25.0)]);
+}
+
 #[tokio::test]
 async fn a_power_cut_that_ends_the_monitor_too_is_recorded() {
     let mut watch = Watch::start().await.restart_after(25).await;
@@ -104,6 +120,19 @@ async fn a_monitor_that_was_cut_off_counts_no_outage() {
         watch.rounds(20, |a| all_started(a, starts));
         assert_eq!(extents(&watch), [(Cause::Unreachable, 0, 0.0)], "{starts:?}");
     }
+}
+
+#[tokio::test]
+async fn a_crash_while_the_monitor_was_cut_off_gets_a_record_of_its_own() {
+    let mut watch = Watch::start().await;
+    watch.rounds(20, |a| power_off(a, &[1, 2, 3]));
+    watch.audit("a", "crashed", &[("seen", ""), ("intent", ""), ("outcome", "repaired")]);
+    let unread = std::mem::take(&mut watch.audit);
+    watch.rounds(30, |a| power_off(a, &[1, 2, 3]));
+
+    watch.audit = unread;
+    watch.rounds(20, |a| all_started(a, [26.0, -100.0, -100.0]));
+    assert_eq!(extents(&watch), [(Cause::Crashed, 1, 0.0), (Cause::Unreachable, 0, 0.0)]);
 }
 
 #[tokio::test]
@@ -164,5 +193,5 @@ async fn hung_nodes_that_are_restarted_together_have_not_crashed() {
     let restarted = f64::from(watch.second) + 0.5;
     watch.rounds(30, |answers| all_started(answers, [restarted; 3]));
 
-    assert_eq!(extents(&watch), [(Cause::Hung, 3, 9.0)]);
+    assert_eq!(extents(&watch), [(Cause::Hung, 3, 8.0)]);
 }

@@ -52,11 +52,14 @@ pub(super) fn view(answer: &NodeReport, all: &[NodeReport], memory: &Memory) -> 
     // A process that has long accepted connections without answering, and now accepts none, has a full listen queue.
     let queue_is_full = matches!(failure, Some(ScrapeFailure::TimedOut { connected: false, .. }))
         && memory.has_long_been_unresponsive(&answer.address);
+    let has_connected_late = matches!(failure, Some(ScrapeFailure::TimedOut { connected: true, .. }))
+        && memory.unconnected.contains(&answer.address);
 
     // The other parts of an answer count only together with its report.
     let answer_with_report = report.is_some().then_some(answer);
     NodeView {
         queue_is_full,
+        has_connected_late,
         node_id,
         address: answer.address.clone(),
         took_ms: answer.took_ms,

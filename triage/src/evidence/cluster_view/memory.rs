@@ -30,6 +30,12 @@ pub struct Memory {
     /// Rounds in a row in which an address took a connection and gave no answer.
     #[serde(default)]
     unresponsive: BTreeMap<String, u32>,
+    /// The addresses at which no connection was made in the last round, though not because of a full listen queue.
+    #[serde(default)]
+    pub(super) unconnected: Vec<String>,
+    /// The last round in which no node reported.
+    #[serde(default)]
+    pub(super) no_reports_at: Option<Timestamp>,
     /// When a view last named a leader.
     pub(super) led_at: Option<Timestamp>,
     /// When the majority's cluster last had a leader. Unlike `led_at`, it also advances during a split brain.
@@ -42,7 +48,7 @@ pub struct Memory {
     last_reign: Option<(Reign, Option<Timestamp>)>,
     /// Whether any node reported in the last round.
     #[serde(default, rename = "heard")]
-    had_reports: bool,
+    pub(super) had_reports: bool,
     /// The cluster that the nodes are expected to belong to.
     #[serde(default)]
     cluster: Option<KnownCluster>,
@@ -230,6 +236,9 @@ impl Memory {
         self.submitted = (view.submitted(), self.accepted_at(view));
         self.non_members.clone_from(&view.non_members);
         self.had_reports = view.reporting().next().is_some();
+        if !self.had_reports {
+            self.no_reports_at = Some(view.at);
+        }
 
         if let Some(leader) = &view.leader {
             self.led_at = Some(view.at);
@@ -239,6 +248,12 @@ impl Memory {
 
         self.starting = view.nodes.iter().filter_map(|node| self.next_starting_entry(node)).collect();
         self.unresponsive = view.nodes.iter().filter_map(|node| self.next_unresponsive_entry(node)).collect();
+        let is_unconnected = |node: &&NodeView| {
+            matches!(node.failure, Some(ScrapeFailure::TimedOut { connected: false, .. }))
+                && !node.queue_is_full
+        };
+        self.unconnected =
+            view.nodes.iter().filter(is_unconnected).map(|node| node.address.clone()).collect();
         for node in &view.nodes {
             self.record_node(node);
         }

@@ -14,6 +14,8 @@ use program::condition::Reason;
 
 /// A task that was accepted this recently shows that some clients get through.
 const ACCEPTED_SECONDS: f64 = 1.5;
+/// How long a probe takes to fail, and the next round to show that.
+const PROBE_SECONDS: f64 = 3.5;
 /// Workers that were stopped in order may be back after this time.
 const WORKER_RESTART_SECONDS: f64 = 15.0;
 /// The reason that the headline gives while all workers are silent.
@@ -61,14 +63,19 @@ pub(super) fn refusal(view: &ClusterView, memory: &Memory) -> Option<String> {
 
     let has_just_accepted_task =
         memory.accepted_at(view).is_some_and(|at| seconds_between(at, view.at) < ACCEPTED_SECONDS);
-    if has_just_accepted_task || may_be_observers_fault(view, &members, &failures) {
+    if has_just_accepted_task || may_be_observers_fault(view, memory, &members, &failures) {
         return None;
     }
     Some(describe_failures(&failures))
 }
 
 /// Whether the probes may fail only for this observer, and so prove nothing about other clients.
-fn may_be_observers_fault(view: &ClusterView, members: &[&NodeView], failures: &[&ProbeFailure]) -> bool {
+fn may_be_observers_fault(
+    view: &ClusterView,
+    memory: &Memory,
+    members: &[&NodeView],
+    failures: &[&ProbeFailure],
+) -> bool {
     let any_fails_in = |phase: Phase| failures.iter().any(|failure| failure.phase == phase);
 
     let is_token_refused = any_fails_in(Phase::Authenticate);
@@ -82,7 +89,13 @@ fn may_be_observers_fault(view: &ClusterView, members: &[&NodeView], failures: &
     let none_reports = view.reporting().next().is_none();
     let tls_may_differ =
         members.iter().any(|node| matches!(node.failure, Some(crate::ScrapeFailure::Malformed { .. })));
-    none_reports && (tls_may_differ || any_fails_in(Phase::Connect))
+    if none_reports {
+        return tls_may_differ || any_fails_in(Phase::Connect);
+    }
+
+    // A probe takes longer than a round, so its failure may date from the time in which no node reported.
+    let may_be_outdated = memory.no_reports_at.is_some_and(|at| seconds_between(at, view.at) < PROBE_SECONDS);
+    may_be_outdated && any_fails_in(Phase::Connect)
 }
 
 /// The reason for the headline, given how the probe of each member has failed.

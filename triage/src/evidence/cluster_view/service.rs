@@ -346,7 +346,20 @@ fn without_acting_leader(view: &ClusterView, memory: &Memory) -> ServiceHealth {
     if has_working_leader || is_brief_election(view, memory) {
         return serving(view);
     }
+    if has_just_fallen_silent(view, memory) {
+        return ServiceHealth::of(memory.service);
+    }
     outage_or_unknown(view)
+}
+
+/// Whether the cluster served in the last round, and now every request for a report has timed out. A firewall that cuts
+/// this observer's open connections looks like hung nodes for one round, so only the next round can tell.
+fn has_just_fallen_silent(view: &ClusterView, memory: &Memory) -> bool {
+    let has_timed_out = |node: &NodeView| matches!(node.failure, Some(crate::ScrapeFailure::TimedOut { .. }));
+    memory.service.accepts_tasks()
+        && memory.had_reports
+        && view.nodes.iter().all(has_timed_out)
+        && view.nodes.iter().any(NodeView::accepts_silently)
 }
 
 fn serving(view: &ClusterView) -> ServiceHealth {
