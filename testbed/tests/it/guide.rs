@@ -16,6 +16,7 @@ use testbed::process::{ChildProcess, Lifetime};
 use testbed::wait;
 
 mod recovery;
+mod routine;
 
 const LIMIT: Duration = Duration::from_secs(90);
 
