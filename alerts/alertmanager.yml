@@ -148,7 +148,7 @@ inhibit_rules:
     target_matchers: [alertname=~"Holdfast(NoLeader|InsufficientMembers|Write.*|NoWorkers|NeedsOperator|RecoveryDown|RecoveryGone)"]
     equal: [cluster]
   - source_matchers: [alertname="HoldfastDiagnosed", covers="members"]
-    target_matchers: [alertname=~"Holdfast(MembersDown|PeersCutOff|TooManyLeaderChanges|WriteLatency.*)"]
+    target_matchers: [alertname=~"Holdfast(MembersDown|PeersCutOff|TooManyLeaderChanges|WriteLatencyBurnSlow)"]
     equal: [cluster]
   - source_matchers: [alertname="HoldfastDiagnosed", covers="node"]
     target_matchers: [&node alertname=~"Holdfast(Node(NotServing|Stuck)|IntegrityDamaged|Store.*|FollowerLags|LogSync.*|Disk.*|SnapshotsFail)"]
