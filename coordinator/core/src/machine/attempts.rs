@@ -418,7 +418,7 @@ impl Machine {
         if let Some(grade) = grade {
             let ending = Ending { worker_id, seq, grade, assigned_ms, ended_ms: at.log_ms };
             self.judge_trial(&ending, at, effects);
-            self.record_ending(ending);
+            self.record_ending(&ending);
         }
     }
 

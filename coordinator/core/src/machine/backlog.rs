@@ -20,6 +20,7 @@ use super::workers::WorkerView;
 use api::cluster::Unplaceable;
 use api::past::StoppedWorkers;
 use api::task::TaskState;
+use api::work::MAX_NAMED_WORKERS;
 use api::worker::{WorkerRecord, WorkerState, is_within_limit, misfit, wanted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -146,15 +147,34 @@ impl Backlog {
         self.due.keys().all(|demand| known.find(demand).is_none())
     }
 
-    /// Describes the tasks whose workers were all stopped in good order, if there are any.
-    pub fn stopped_workers(&self) -> Option<StoppedWorkers> {
-        // Limited workers come and go with their CI jobs, so nobody expects them back. Nor those that were replaced.
+    /// The workers that are expected back. Limited workers come and go with their CI jobs, so nobody expects those, nor
+    /// the ones that were replaced.
+    fn absent_workers(&self) -> Vec<&WorkerView> {
         let is_replaced = |worker: &WorkerView| {
             worker.state == WorkerState::Lost && self.replaced.contains(&worker.spec.worker_id)
         };
         let is_absent =
             |worker: &&WorkerView| !is_running(worker) && !worker.spec.is_limited() && !is_replaced(worker);
-        let absent = Vec::from_iter(self.workers.iter().chain(&self.forgotten_workers).filter(is_absent));
+        self.workers.iter().chain(&self.forgotten_workers).filter(is_absent).collect()
+    }
+
+    /// The ids of the lost workers that could run tasks which no running worker can.
+    pub fn missed_workers(&self) -> Vec<String> {
+        let mut lost = self.absent_workers();
+        lost.retain(|worker| worker.state == WorkerState::Lost);
+        if lost.is_empty() {
+            return Vec::new();
+        }
+
+        let unmet = Vec::from_iter(self.unmet_demands().take(MAX_UNPLACEABLE));
+        let missed =
+            lost.iter().filter(|worker| unmet.iter().any(|(demand, _)| worker.spec.would_take(demand)));
+        missed.take(MAX_NAMED_WORKERS).map(|worker| worker.spec.worker_id.clone()).collect()
+    }
+
+    /// Describes the tasks whose workers were all stopped in good order, if there are any.
+    pub fn stopped_workers(&self) -> Option<StoppedWorkers> {
+        let absent = self.absent_workers();
         if absent.is_empty() {
             return None;
         }

@@ -118,8 +118,8 @@ pub struct Machine {
     holds: worker_holds::Holds,
     /// The revoked access tokens.
     revocations: Arc<Revocations>,
-    /// How the last attempts ended. Not replicated.
-    endings: survey::Endings,
+    /// How many attempts have ended. Not replicated.
+    endings: u64,
     /// Recent history, such as results and lost workers. Not replicated.
     past: past::Past,
     /// The live leases: the task's `seq` by fencing token.
@@ -174,7 +174,7 @@ impl Machine {
             workers: BTreeMap::new(),
             holds: Default::default(),
             revocations: Arc::default(),
-            endings: Default::default(),
+            endings: 0,
             past: Default::default(),
             leases: BTreeMap::new(),
             named: BTreeMap::new(),

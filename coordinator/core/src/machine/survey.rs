@@ -1,30 +1,26 @@
-//! What the leader needs to judge the workers and the queue (see `work_health`): how the last attempts ended, and what
-//! each worker is doing. Two further queries describe a long queue to operators.
+//! What the leader needs to judge the workers and the queue (see `work_health`): what each worker is doing, and what
+//! waits. Two further queries describe a long queue to operators.
 //!
-//! An [`Ending`] records how one attempt ended. A worker's [`Form`], as in "good form", sums up its recent results. A
-//! [`Survey`] is a copy of both, and of the queue's totals, that the leader can examine without the machine's lock.
+//! An [`Ending`] says how one attempt ended. A worker's [`Form`], as in "good form", sums up its recent results. A
+//! [`Survey`] is a copy of the workers and the queue's totals that the leader can examine without the machine's lock.
 //!
 //! A task's *demand* is what it requires of a worker: its type, labels and resources. A worker's *peers* are the other
 //! workers. All times are log times.
 //!
-//! Invariants:
-//! - The recent endings and a worker's [`Form`] are not replicated. They are in no checksum or snapshot, so they may
-//!   decide what the leader proposes, and never what `apply` does.
-//! - Recording an ending allocates nothing. The comparisons run outside the machine's lock.
+//! Invariant: a worker's [`Form`] is not replicated. It is in no checksum or snapshot, so it may decide what the leader
+//! proposes, and never what `apply` does.
 
 use super::Machine;
 use super::queue::Demand;
-use super::tasks::{Spec, Task};
+use super::tasks::Spec;
 use super::worker_holds::Trials;
 use super::workers::{Worker, WorkerStatus};
 use crate::command::{TestTally, WorkerSpec};
 use api::run::RunTasks;
 use api::task::{AttemptOutcome, TaskState};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most endings that are kept between two surveys. If more attempts end, the leader sees only the newest.
-const MAX_ENDINGS: usize = 1_024;
 /// The most demands for which a survey counts the due tasks.
 const MAX_DEMANDS: usize = 200;
 /// A run with fewer shell tasks is too small to compare workers within it.
@@ -48,8 +44,6 @@ pub(crate) enum Grade {
     TimedOut,
     /// The worker was lost or restarted while it ran the task.
     Lost,
-    /// Not an attempt: the worker's hold has ended, and its earlier failures no longer count.
-    Released,
 }
 
 impl Grade {
@@ -94,21 +88,15 @@ pub(crate) struct Ending {
     pub(crate) ended_ms: u64,
 }
 
-/// The newest endings, oldest first.
-#[derive(Debug, Default)]
-pub(super) struct Endings {
-    recent: VecDeque<Ending>,
-    /// How many endings this process has recorded, including those that have left `recent`.
-    total: u64,
-}
-
 /// How a worker has done lately, as far as this process has seen.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Form {
     failures_in_a_row: u32,
-    /// The value of `Endings::total` at this worker's last ending.
+    /// How many attempts had ended in the cluster at this worker's last ending.
     last_ending: u64,
     pub(crate) last_ended_ms: u64,
+    /// When the worker's last hold ended, or 0 if none has. Its earlier failures no longer count.
+    pub(crate) released_ms: u64,
     /// When the worker's id was first registered, or 0 if the worker was loaded from a snapshot.
     pub(crate) joined_ms: u64,
     /// The worker's spec before its labels, resources or types last changed.
@@ -116,16 +104,12 @@ pub(crate) struct Form {
     pub(crate) projects: super::recent_projects::RecentProjects,
 }
 
-/// A task, and which other tasks its result is compared with.
-pub(crate) struct ComparedTask {
-    pub(crate) spec: Arc<Spec>,
-    /// The task is compared with the tasks of this run. If this is 0, it is compared with all tasks that have the same
-    /// demand.
-    pub(crate) run: u64,
-}
+/// Identifies the tasks whose results can be compared. It is a hash of their demand and their run.
+pub type TaskKind = u64;
 
 pub(crate) struct RunningAttempt {
-    pub(crate) task: ComparedTask,
+    pub(crate) task: Arc<Spec>,
+    pub(crate) kind: TaskKind,
     pub(crate) assigned_ms: u64,
 }
 
@@ -163,10 +147,6 @@ impl SurveyedWorker {
 /// Workers and queue at one moment.
 pub struct Survey {
     pub(crate) now_ms: u64,
-    /// The endings since the last survey, each with its task if that is still in memory.
-    pub(crate) endings: Vec<(Ending, Option<ComparedTask>)>,
-    /// How many endings were recorded up to this survey. The next call of [`Machine::survey`] takes this number.
-    pub(crate) endings_seen: u64,
     pub(crate) workers: BTreeMap<Arc<str>, SurveyedWorker>,
     /// The tasks that could be assigned now, by demand.
     pub(crate) due: BTreeMap<Arc<Demand>, u64>,
@@ -206,42 +186,37 @@ struct WaitingGroup<'a> {
 }
 
 impl Machine {
-    pub(super) fn record_ending(&mut self, ending: Ending) {
-        self.endings.total += 1;
+    pub(super) fn record_ending(&mut self, ending: &Ending) {
+        self.endings += 1;
         if let Some(Worker { form, .. }) = self.workers.get_mut(&ending.worker_id) {
             let has_failed = matches!(ending.grade, Grade::Failed | Grade::TimedOut);
             form.failures_in_a_row = if has_failed { form.failures_in_a_row.saturating_add(1) } else { 0 };
-            form.last_ending = self.endings.total;
+            form.last_ending = self.endings;
             form.last_ended_ms = ending.ended_ms;
         }
+    }
 
-        if self.endings.recent.len() == MAX_ENDINGS {
-            self.endings.recent.pop_front();
+    /// Notes that a worker's hold has ended, so that it starts afresh.
+    pub(super) fn record_release(&mut self, worker_id: &str, log_ms: u64) {
+        if let Some(Worker { form, .. }) = self.workers.get_mut(worker_id) {
+            form.failures_in_a_row = 0;
+            form.last_ended_ms = log_ms;
+            form.released_ms = log_ms;
         }
-        self.endings.recent.push_back(ending);
     }
 
     /// Whether a worker that keeps failing should let its peers go first. Under a light load it could otherwise get
     /// every task, and there would be nothing to compare it with.
     pub(crate) fn yields_to_peers(&self, worker: &Worker) -> bool {
         worker.form.failures_in_a_row >= FAILURES_BEFORE_YIELDING
-            && self.endings.total < worker.form.last_ending + YIELD_FOR_ENDINGS
+            && self.endings < worker.form.last_ending + YIELD_FOR_ENDINGS
     }
 
-    /// Takes a survey at log time `now_ms`. `endings_seen` comes from the previous survey, so only newer endings
-    /// are included.
-    pub fn survey(&self, now_ms: u64, endings_seen: u64) -> Survey {
-        let Endings { recent, total } = &self.endings;
-        let new_endings = total.saturating_sub(endings_seen) as usize;
-        let first_new = recent.len().saturating_sub(new_endings);
-        let with_task = |ending: &Ending| {
-            (ending.clone(), self.tasks.get(ending.seq).map(|task| self.compared_task(task)))
-        };
+    /// Takes a survey at log time `now_ms`.
+    pub fn survey(&self, now_ms: u64) -> Survey {
         let newest = self.tasks.get(self.last_seq).filter(|task| task.state == TaskState::Pending);
         Survey {
             now_ms,
-            endings: recent.range(first_new..).map(with_task).collect(),
-            endings_seen: *total,
             workers: self
                 .workers
                 .iter()
@@ -262,7 +237,8 @@ impl Machine {
         let running = |(_, seq): &(u64, u64)| {
             let task = self.tasks.get(*seq)?;
             Some(RunningAttempt {
-                task: self.compared_task(task),
+                task: Arc::clone(&task.spec),
+                kind: self.kind_of(&task.spec),
                 assigned_ms: task.running_attempt()?.assigned_log_ms,
             })
         };
@@ -281,12 +257,12 @@ impl Machine {
         }
     }
 
-    fn compared_task(&self, task: &Task) -> ComparedTask {
-        ComparedTask { spec: Arc::clone(&task.spec), run: self.run_for_comparison(&task.spec) }
+    pub(super) fn kind_of(&self, spec: &Spec) -> TaskKind {
+        crate::outcomes::hash_of((self.run_for_comparison(spec), &spec.demand))
     }
 
-    /// The value of [`ComparedTask::run`]. A batch of tests, or a task of a large run, is compared within its run. Any
-    /// other task is compared by demand, and gets 0.
+    /// A batch of tests, or a task of a large run, is compared within its run. Any other task is compared by demand
+    /// alone, and gets 0.
     fn run_for_comparison(&self, spec: &Spec) -> u64 {
         let is_of_large_run = self.runs.get(spec.run).is_some_and(|run| {
             let RunTasks { waiting, running, completed, failed, cancelled } = run.tasks;

@@ -346,16 +346,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         self.lift_hold(worker_id, why, at, effects);
-
-        // The leader learns of results only from the recorded endings of attempts (see `survey`). So it learns of the
-        // release from an ending too. This one belongs to no task, and has the task number 0.
-        self.record_ending(Ending {
-            worker_id: worker_id.into(),
-            seq: 0,
-            grade: Grade::Released,
-            assigned_ms: at.log_ms,
-            ended_ms: at.log_ms,
-        });
+        self.record_release(worker_id, at.log_ms);
     }
 
     /// Lifts the worker's hold or ends its throttling, if it has either.

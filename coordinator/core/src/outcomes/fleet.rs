@@ -8,63 +8,24 @@ use api::outcome::{Outcome, Scope, Setback};
 use api::work::MAX_NAMED_WORKERS;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Runs from this many folders are not one person's.
-const MANY_CLIENTS: usize = 3;
 /// The most runs, and tests of each, whose times are compared. After that many slow runs, their pace is the usual one.
 const TIMED_RUNS: usize = 20;
 const TIMED_TESTS: usize = 512;
 /// Skips that a commit may have asked for are noted for this many runs.
 const NOTED_RUNS: usize = 20;
-const MAX_PROJECT_CHARS: usize = 80;
+pub(super) const MAX_PROJECT_CHARS: usize = 80;
 
-/// Finds that runs keep ending without a verdict: everybody's, or else those of the client that was hit last.
-pub(super) fn without_verdict(runs: &Runs, now_ms: u64) -> Option<Setback> {
-    let runs = runs.all();
-    let has_none = |index: &usize| runs[*index].end == Some(End::NoVerdict);
-    let ended = Vec::from_iter(
-        (0..runs.len()).filter(|index| runs[*index].end.is_some_and(|end| end != End::Abandoned)),
-    );
-    let latest = &runs[ended.iter().copied().rfind(has_none)?];
-    if now_ms >= latest.last_ms + STALE_MS {
-        return None;
+/// Finds that the symptom's tests have begun to fail, or to be skipped, on every worker.
+pub(super) fn everywhere(symptom: &Symptom) -> Option<Setback> {
+    if symptom.outcome == Outcome::Skipped {
+        skipped_everywhere(symptom)
+    } else {
+        failing_everywhere(symptom)
     }
-
-    let of_client =
-        Vec::from_iter(ended.iter().copied().filter(|index| runs[*index].has_client_of(&latest.origin)));
-    let count = |indexes: &[usize]| Tally::count(indexes.iter().map(has_none));
-    let episodes = [episode(&ended, has_none), episode(&of_client, has_none)];
-    let current = episodes.into_iter().find(|it| count(it).failed >= MIN_RUNS && count(it).fails_half())?;
-
-    // Other clients' runs from the same period show whether the workers can still give verdicts.
-    let mut occasions = Vec::new();
-    for index in
-        ended.iter().filter(|index| current.contains(index) || (**index > current[0] && !has_none(index)))
-    {
-        let run = &runs[*index];
-        occasions.extend(run.parts.values().map(|part| Occasion::new(*index, run, part, has_none(index))));
-    }
-    let bad = Vec::from_iter(occasions.iter().filter(|occasion| occasion.is_bad));
-    let folders = BTreeSet::from_iter(bad.iter().map(|occasion| &occasion.run.origin.folder));
-    let ground = ground_without_peers(&bad, runs);
-    let is_fault = !grounds::is_one_clients_problem(&Vec::from_iter(&occasions))
-        && (ground.is_some() || fails_before_its_code_runs(latest, folders.len(), runs));
-
-    let scope = if is_fault || folders.len() > 1 { Scope::Fleet } else { Scope::Client };
-    let mut setback = symptoms::setback(scope, Outcome::NoResult, &bad, runs);
-    setback.is_fault = is_fault;
-    if scope == Scope::Client {
-        setback.names.push(latest.origin.user.as_ref().unwrap_or(&latest.origin.folder).clone());
-    }
-
-    let Tally { failed, total } = count(current);
-    setback.evidence =
-        format!("{failed} of the last {total} runs ended without a verdict{}", quote_error(&bad));
-    setback.evidence.extend(ground.map(|ground| format!(". {}", ground.in_words())));
-    Some(setback)
 }
 
 /// Without a worker on which the same run goes well, a ground must also rule out one person's repeated mistake.
-fn ground_without_peers(bad: &[&Occasion], runs: &[Run]) -> Option<Ground> {
+pub(super) fn ground_without_peers(bad: &[&Occasion], runs: &[Run]) -> Option<Ground> {
     let ground = grounds::find(bad, runs)?;
     let is_sound = match ground {
         Ground::SameFiles => {
@@ -86,23 +47,9 @@ fn repeats_untried_seed(bad: &[&Occasion], runs: &[Run]) -> bool {
     !has_passed && bad.iter().all(|occasion| has_seed(occasion.run))
 }
 
-/// Whether no worker got as far as the project's code, for many `clients` or in an environment that has worked before.
-fn fails_before_its_code_runs(run: &Run, clients: usize, runs: &[Run]) -> bool {
-    let has_worked = runs.iter().any(|other| {
-        matches!(other.end, Some(End::Green | End::Red)) && other.origin.environment == run.origin.environment
-    });
-
-    run.parts.values().all(|part| match part.trouble().map(|trouble| trouble.outcome) {
-        Some(Outcome::NotStarted | Outcome::Unanswered) => has_worked || clients >= MANY_CLIENTS,
-        Some(Outcome::Declined) => clients >= MANY_CLIENTS,
-        _ => false,
-    })
-}
-
 /// The runs in which a symptom's tests have passed on no worker, far more often than in the past.
 struct Decline<'a> {
     runs: Tally,
-    has_passed_before: bool,
     bad: Vec<&'a Occasion<'a>>,
     tests: Vec<String>,
     /// Whether it concerns more than one test, and not just one client. A single test is a matter for its developers.
@@ -130,38 +77,30 @@ fn decline_everywhere<'a>(symptom: &'a Symptom<'a>) -> Option<Decline<'a>> {
     let bad = Vec::from_iter(occasions.iter().copied().filter(|occasion| occasion.is_bad));
     let tests = failed_tests(&bad);
     let is_widespread = tests.len() > 1 && !grounds::is_one_clients_problem(&occasions);
-    Some(Decline { runs: own, has_passed_before: past.passed() > 0, bad, tests, is_widespread })
+    Some(Decline { runs: own, bad, tests, is_widespread })
 }
 
-/// Finds tests that have begun to fail on every worker. That is a fault only on evidence that no commit broke them.
-pub(super) fn failing_everywhere(symptom: &Symptom) -> Option<Setback> {
-    let Decline { runs, has_passed_before, bad, tests, is_widespread } = decline_everywhere(symptom)?;
-    let ground = ground_without_peers(&bad, symptom.runs);
-
-    let is_worth_a_note = is_widespread && has_passed_before && grounds::spans_several_commits(&bad);
-    if ground.is_none() && !is_worth_a_note {
-        return None;
-    }
+/// Finds tests that fail on every worker, on evidence that no commit broke them. Any others only make a project red.
+fn failing_everywhere(symptom: &Symptom) -> Option<Setback> {
+    let Decline { runs, bad, tests, is_widespread } = decline_everywhere(symptom)?;
+    let ground = ground_without_peers(&bad, symptom.runs).filter(|_| is_widespread)?;
 
     let mut setback = symptoms::setback(Scope::Fleet, Outcome::Failed, &bad, symptom.runs);
-    setback.is_fault = is_widespread && ground.is_some();
+    setback.is_fault = true;
     setback.evidence = format!(
         "in {} of the last {} runs, tests such as {} failed on every worker that ran them{}. {}",
         runs.failed,
         runs.total,
         tests.first()?,
         quote_error(&bad),
-        ground.map_or(
-            "The files have changed since they passed, so a commit may be to blame",
-            Ground::in_words
-        )
+        ground.in_words()
     );
     Some(setback)
 }
 
 /// Finds tests that every worker has begun to skip. Their runs are green, so nobody else is likely to notice.
-pub(super) fn skipped_everywhere(symptom: &Symptom) -> Option<Setback> {
-    let Decline { runs, bad, tests, is_widespread, .. } = decline_everywhere(symptom)?;
+fn skipped_everywhere(symptom: &Symptom) -> Option<Setback> {
+    let Decline { runs, bad, tests, is_widespread } = decline_everywhere(symptom)?;
 
     // A commit that skips tests is meant to stay. So a routine restart is no ground, and a note ends by itself.
     let ground = match ground_without_peers(&bad, symptom.runs) {

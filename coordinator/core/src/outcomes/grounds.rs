@@ -1,12 +1,13 @@
 //! Tells a fault of the workers from a commit that breaks on them. The failures look alike, so only the past can,
 //! or a peer of the same kind.
 
-use super::rule::MIN_RUNS;
+use super::provenance::Branch;
+use super::rule::{MIN_RUNS, episode};
 use super::runs::{Part, Run, Runs};
 use super::symptoms::{Occasion, runs_of};
 use crate::command::WorkerSpec;
 use api::worker::ID_LABEL;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A pool seldom restarts if the remembered runs show at most this many processes for each of its workers.
 const MAX_RARE_STARTS: usize = 2;
@@ -20,7 +21,7 @@ pub(super) enum Ground {
     WorkersChanged,
     /// The same work went well there before, on the same files.
     SameFiles,
-    /// One worker has been broken from its start, while another of its pool does well.
+    /// The other workers of their pool do well. A commit can't single out some of several equal workers.
     SingledOut,
 }
 
@@ -29,7 +30,7 @@ impl Ground {
         match self {
             Ground::SameFiles => "The same files passed there before",
             Ground::WorkersChanged => "This began after a start or restart of each affected worker",
-            Ground::SingledOut => "It has failed them since it started, and no other worker has",
+            Ground::SingledOut => "Other workers with the same labels and version do well",
         }
     }
 }
@@ -81,22 +82,53 @@ pub(super) fn is_bad_from_start(first: &Occasion, peers: &[&Occasion], runs: &[R
     !has_served && (!has_pool_served || has_equal_that_does_well(first, peers))
 }
 
-/// Whether one of the `peers` is in the pool of the worker with the `bad` occasions, and does well. Any difference in
-/// labels may be what a commit breaks on, such as the lack of a GPU.
+/// Whether the workers with the `bad` occasions stand alone in their pool, and that can't be a flaky session fixture.
 ///
-/// Among workers that are all new, a flaky session fixture always hits a new one. So a single run counts only beside a
-/// peer that has run the project's tests before.
+/// Among workers that are all new, such a fixture always hits a new one. So a single run counts only beside a peer that
+/// has run the project's tests before.
 pub(super) fn is_singled_out(bad: &[&Occasion], peers: &[&Occasion], runs: &[Run]) -> bool {
     let Some(first) = bad.first() else { return false };
     let past = runs[..first.index].iter().filter(|run| run.has_project_of(&first.run.origin));
     let served = past.flat_map(|run| run.parts.values()).filter(|part| part.has_results);
     let established = BTreeSet::from_iter(served.map(|part| process_of(&part.worker)));
-    let has_failed_again = runs_of(bad).len() > 1;
 
-    peers.iter().any(|peer| {
-        let can_vouch = has_failed_again || established.contains(&process_of(&peer.part.worker));
-        can_vouch && !peer.is_bad && are_equal(&peer.part.worker, &first.part.worker)
+    let has_established_equal = peers.iter().any(|peer| {
+        established.contains(&process_of(&peer.part.worker))
+            && are_equal(&peer.part.worker, &first.part.worker)
+    });
+    stands_alone(bad, peers) && (runs_of(bad).len() > 1 || has_established_equal)
+}
+
+/// Whether each worker with a `bad` occasion has equals among the `peers`, all of which do well. Any difference in labels
+/// may be what a commit breaks on, such as the lack of a GPU.
+fn stands_alone(bad: &[&Occasion], peers: &[&Occasion]) -> bool {
+    let workers =
+        BTreeMap::from_iter(bad.iter().map(|occasion| (occasion.worker_id(), &occasion.part.worker)));
+    workers.values().all(|worker| {
+        let mut equals = peers.iter().filter(|peer| are_equal(&peer.part.worker, worker)).peekable();
+        equals.peek().is_some() && equals.all(|peer| !peer.is_bad)
     })
+}
+
+/// Why this ground is too weak to hold the workers with the `bad` occasions, if it is.
+pub(super) fn remaining_doubt(
+    ground: Ground,
+    may_be_coincidence: bool,
+    bad: &[&Occasion],
+    peers: &[&Occasion],
+) -> Option<&'static str> {
+    let may_be_a_variable = bad.iter().all(|occasion| occasion.run.origin.has_unseen_inputs)
+        && !bad.first().is_some_and(|first| has_equal_that_does_well(first, peers));
+
+    match ground {
+        Ground::WorkersChanged if may_be_coincidence => {
+            Some("its whole pool fails, which a commit could cause too")
+        }
+        Ground::SameFiles if may_be_a_variable => {
+            Some("its whole pool fails, which the value of a passed variable could cause too")
+        }
+        _ => None,
+    }
 }
 
 /// One flaky failure in a retry proves nothing. It takes several such runs, or a test that fails in another run too.
@@ -146,7 +178,7 @@ pub(super) fn spans_several_commits(occasions: &[&Occasion]) -> bool {
     BTreeSet::from_iter(occasions.iter().map(|occasion| occasion.run.origin.inputs)).len() >= MIN_RUNS
 }
 
-pub(super) fn has_equal_that_does_well(bad: &Occasion, peers: &[&Occasion]) -> bool {
+fn has_equal_that_does_well(bad: &Occasion, peers: &[&Occasion]) -> bool {
     peers.iter().any(|peer| !peer.is_bad && are_equal(&peer.part.worker, &bad.part.worker))
 }
 
@@ -158,41 +190,57 @@ fn workers_that_did_well<'a>(run: &'a Run, bad: &Occasion) -> Vec<&'a WorkerSpec
     bad.failures.iter().filter_map(|failure| Some(&*run.passes.get(&failure.test)?.worker)).collect()
 }
 
-/// Whether all bad `occasions` are one client's, while another client's went well.
+/// Whether all bad `occasions` are one client's or one side branch's, while others went well.
 pub(super) fn is_one_clients_problem(occasions: &[&Occasion]) -> bool {
     let Some(first) = occasions.iter().find(|occasion| occasion.is_bad) else { return false };
-    let mut of_others = occasions.iter().filter(|it| !it.run.has_client_of(&first.run.origin)).peekable();
-    of_others.peek().is_some() && of_others.all(|occasion| !occasion.is_bad)
+    let origin = &first.run.origin;
+    let only_others_do_well = |is_own: &dyn Fn(&Run) -> bool| {
+        let mut of_others = occasions.iter().filter(|occasion| !is_own(occasion.run)).peekable();
+        of_others.peek().is_some() && of_others.all(|occasion| !occasion.is_bad)
+    };
+
+    let branch = &origin.provenance.branch;
+    let is_of_its_branch = |run: &Run| run.origin.provenance.branch == *branch;
+    only_others_do_well(&|run| run.has_client_of(origin))
+        || (matches!(branch, Branch::Side(_)) && only_others_do_well(&is_of_its_branch))
 }
 
-/// Whether the worker is unchanged, fails on new files, and does no worse than the rest of its pool.
-pub(super) fn may_be_the_commit(runs: &Runs, worker: &WorkerSpec) -> bool {
+/// Whether the worker's latest failed batches give a ground to hold it, even in a run that is still going on.
+pub(super) fn allows_hold(runs: &Runs, worker_id: &str) -> bool {
     let runs = runs.all();
     let has_failed = |part: &Part| !part.failures.is_empty() || part.trouble().is_some();
-    let fails_in = |run: &Run| run.parts.get(&worker.worker_id).is_some_and(has_failed);
-    let Some(index) = runs.iter().rposition(fails_in) else { return false };
-    let latest = &runs[index];
-
-    let is_own_clean_part =
-        |part: &Part| part.has_results && !has_failed(part) && process_of(&part.worker) == process_of(worker);
-    let clean_runs = Vec::from_iter(runs[..index].iter().filter(|run| {
-        run.has_project_of(&latest.origin) && run.parts.get(&worker.worker_id).is_some_and(is_own_clean_part)
-    }));
-    if clean_runs.is_empty() || clean_runs.iter().any(|run| run.has_inputs_of(&latest.origin)) {
-        return false;
-    }
-
-    // A commit can't single out one of several equal workers.
-    let is_equal =
-        |part: &&Part| part.worker.worker_id != worker.worker_id && are_equal(&part.worker, worker);
-    let equals = Vec::from_iter(latest.parts.values().filter(is_equal));
-    let own = &latest.parts[&worker.worker_id];
-    let fails_alike = |part: &&Part| {
-        let has_same_error =
-            part.failures.iter().any(|failure| own.failures.iter().any(|it| it.shape == failure.shape));
-        has_same_error || (part.trouble().is_some() && own.trouble().is_some())
+    let Some(latest) = runs.iter().rposition(|run| run.parts.get(worker_id).is_some_and(has_failed)) else {
+        return true;
     };
-    !equals.iter().any(|part| part.has_results) || equals.iter().any(fails_alike)
+
+    let mut own = Vec::new();
+    for (index, run) in
+        runs[..=latest].iter().enumerate().filter(|(_, run)| run.has_project_of(&runs[latest].origin))
+    {
+        let Some(part) = run.parts.get(worker_id).filter(|part| part.has_results || has_failed(part)) else {
+            continue;
+        };
+        let failures = Vec::from_iter(&part.failures);
+        own.push(Occasion { failures, ..Occasion::new(index, run, part, has_failed(part)) });
+    }
+    let bad =
+        Vec::from_iter(episode(&own, |occasion| occasion.is_bad).iter().filter(|occasion| occasion.is_bad));
+
+    let own_part = &runs[latest].parts[worker_id];
+    let fails_alike = |part: &Part| {
+        let has_same_error =
+            part.failures.iter().any(|failure| own_part.failures.iter().any(|it| it.shape == failure.shape));
+        has_same_error || (part.trouble().is_some() && own_part.trouble().is_some())
+    };
+    let others = runs[latest].parts.values().filter(|part| part.worker.worker_id != worker_id);
+    let compared = others.filter(|part| part.has_results || fails_alike(part));
+    let peers =
+        Vec::from_iter(compared.map(|part| Occasion::new(latest, &runs[latest], part, fails_alike(part))));
+    let peers = Vec::from_iter(&peers);
+
+    let is_beyond_doubt =
+        |ground| remaining_doubt(ground, may_be_coincidence(&bad, &peers, runs), &bad, &peers).is_none();
+    stands_alone(&bad, &peers) || find(&bad, runs).is_some_and(is_beyond_doubt)
 }
 
 pub(super) fn are_equal(one: &WorkerSpec, other: &WorkerSpec) -> bool {

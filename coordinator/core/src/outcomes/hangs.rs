@@ -27,24 +27,40 @@ struct Watched {
     usual_ms: Option<u64>,
 }
 
-/// The running tests, by fencing token.
 #[derive(Default)]
-pub(super) struct Hangs(BTreeMap<u64, Watched>);
+pub(super) struct Hangs {
+    /// The running tests, by fencing token.
+    watched: BTreeMap<u64, Watched>,
+    /// The last test that was seen far beyond its usual time, and when. Its run may be killed before it is overdue.
+    last_slow: Option<(String, u64)>,
+}
 
 impl Hangs {
     pub(super) fn update(&mut self, running: Vec<RunningTest>, runs: &Runs, now_ms: u64) {
-        let mut earlier = std::mem::take(&mut self.0);
+        let mut earlier = std::mem::take(&mut self.watched);
         for test in running {
             let watched = match earlier.remove(&test.token) {
                 Some(watched) if watched.test.name == test.name => watched,
                 _ => Watched { since_ms: now_ms, usual_ms: runs.last_duration_ms(&test.name), test },
             };
-            self.0.insert(watched.test.token, watched);
+
+            let slow_ms = SHARED_MS.max(watched.usual_ms.unwrap_or(0) * OVERDUE_FACTOR);
+            if now_ms >= watched.since_ms + slow_ms {
+                self.last_slow = Some((shown_name(&watched.test.name), now_ms));
+            }
+            self.watched.insert(watched.test.token, watched);
         }
     }
 
+    /// The name of the last test that has run far beyond its usual time, if that was after `since_ms`.
+    pub(super) fn last_slow_test(&self, since_ms: u64) -> Option<&str> {
+        let (name, seen_ms) = self.last_slow.as_ref()?;
+        (*seen_ms >= since_ms).then_some(name)
+    }
+
+    /// Whether the worker is stuck in a test in which another worker is stuck too.
     pub(super) fn is_shared(&self, worker_id: &str, now_ms: u64) -> bool {
-        let long = || self.0.values().filter(|it| now_ms >= it.since_ms + SHARED_MS).map(|it| &it.test);
+        let long = || self.watched.values().filter(|it| now_ms >= it.since_ms + SHARED_MS).map(|it| &it.test);
         let own =
             BTreeSet::from_iter(long().filter(|test| test.worker_id == worker_id).map(|test| &test.name));
         long().any(|test| test.worker_id != worker_id && own.contains(&test.name))
@@ -54,7 +70,7 @@ impl Hangs {
     pub(super) fn setback(&self, now_ms: u64) -> Option<Setback> {
         let running_ms = |watched: &Watched| now_ms.saturating_sub(watched.since_ms);
         let mut by_name: BTreeMap<&str, Vec<&Watched>> = BTreeMap::new();
-        for watched in self.0.values().filter(|watched| running_ms(watched) >= SHARED_MS) {
+        for watched in self.watched.values().filter(|watched| running_ms(watched) >= SHARED_MS) {
             by_name.entry(&watched.test.name).or_default().push(watched);
         }
 

@@ -1,13 +1,16 @@
-//! Whether test runs get a true verdict, and where they go wrong if not.
+//! Whether work gets a true verdict, where it goes wrong if not, and who suffers.
 //!
 //! Every attempt at work has an [`Outcome`]. `runs` remembers those of the latest runs, `symptoms` sorts the bad ones by
 //! what went wrong, and `rule` decides whether a symptom has become too common in some place. `workers` applies that
 //! rule against peers, and `fleet` against the past. None of them knows a cause: a [`Setback`] quotes its error.
-//! `hangs` watches the tests that are still running, `churn` the workers that are lost, and `tasks` the pass rate of all tasks.
+//! `verdicts` finds runs that end without one, and `red_projects` those that stay red. `hangs` watches the tests that
+//! are still running, `churn` the workers that are lost, and `tasks` the pass rate of shell tasks.
 //!
 //! Every node does this as it applies the log, so a new leader knows what the old one knew.
 //!
 //! Invariants:
+//! - Harm decides who is told, and needs no proof of blame. Only harm that is known to be private tells nobody (see
+//!   `provenance`).
 //! - A failed test counts against workers only on evidence that the commit is not to blame (see `grounds`). Holding the
 //!   one pool on which a commit fails would turn its runs green.
 //! - Nothing here is replicated. It may decide what the leader proposes, and never what `apply` does.
@@ -16,25 +19,31 @@ mod churn;
 mod fleet;
 mod grounds;
 mod hangs;
+mod provenance;
 mod recent;
-pub(crate) mod rule;
+mod red_projects;
+mod rule;
 mod runs;
 mod symptoms;
 mod tasks;
+mod verdicts;
 mod workers;
 
 pub use hangs::RunningTest;
+pub use provenance::{Branch, Provenance, Starter, is_private};
+pub use red_projects::RunVerdict;
 pub use runs::{MAX_FAILURES_OF_PART, MAX_SKIPS_OF_BATCH, RunProgress, RunTotals};
-pub use tasks::SampledTask;
+pub use workers::Suspect;
 
-use crate::command::WorkerSpec;
-use crate::machine::Demand;
-use api::outcome::{Outcome, Setback, WorkerOutcomes};
+use crate::command::{RunSpec, WorkerSpec};
+use crate::machine::survey::TaskKind;
+use crate::machine::{Demand, Survey};
+use api::outcome::{Harm, Outcome, RedProject, Setback, WorkerOutcomes};
 use api::past::FailingTasks;
 use api::run::TestResult;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The most setbacks that are reported.
 const MAX_SETBACKS: usize = 8;
@@ -45,11 +54,27 @@ pub struct Attempt {
     pub worker: Arc<WorkerSpec>,
     pub outcome: Outcome,
     pub error: Option<String>,
+    pub submitted_ms: u64,
     pub took_ms: u64,
     pub ended_ms: u64,
+    /// Set unless the task was meant for one particular worker.
     pub sample: Option<SampledTask>,
     /// Set if the attempt ran tests, or asked the worker to get ready for them.
     pub batch: Option<Batch>,
+}
+
+/// A task that any suitable worker could have got, so that its result can be compared with others.
+#[derive(Debug, Clone, Default)]
+pub struct SampledTask {
+    pub id: Arc<str>,
+    pub seq: u64,
+    pub demand: Arc<Demand>,
+    pub kind: TaskKind,
+    pub run: Option<Arc<RunSpec>>,
+    /// How the worker says that the task failed, such as with which exit code.
+    pub ending: Option<String>,
+    /// Whether the task has failed for good with this attempt.
+    pub has_failed: bool,
 }
 
 /// What an attempt did for a test run.
@@ -61,13 +86,18 @@ pub struct Batch {
     pub results: Vec<TestResult>,
 }
 
-/// Where a run comes from, and what it tests. The project and the user are unknown until a worker has accepted the run.
+/// Where a run comes from, and what it tests. A client up to 0.4.0 names the project, the user and the branch only once a
+/// worker has accepted the run.
 #[derive(Debug, Clone, Default)]
 pub struct Origin {
     /// The client's working directory.
     pub folder: String,
     pub project: Option<String>,
     pub user: Option<String>,
+    pub provenance: Provenance,
+    pub commit: Option<String>,
+    /// A hash of the labels that the run asks of its workers.
+    pub pool: u64,
     /// A hash of the run's files, arguments and variables, if the client describes its files.
     pub inputs: Option<u64>,
     /// A hash of the arguments and of the variables' names. Runs that differ in these may skip other tests on purpose.
@@ -80,20 +110,6 @@ pub struct Origin {
     pub environment: u64,
 }
 
-/// A worker that is at fault for a setback.
-#[derive(Debug, Clone)]
-pub struct Suspect {
-    /// Set if the worker must stay in service.
-    pub why_not_held: Option<&'static str>,
-    /// Whether reruns avoid the worker, and a pass elsewhere excuses a failure there.
-    pub is_confirmed: bool,
-    /// What has gone wrong on the worker.
-    pub outcome: Outcome,
-    pub evidence: String,
-    pub failures: u32,
-    pub last_failure_ms: u64,
-}
-
 /// One node's memory of outcomes, and its last judgement of them.
 #[derive(Default)]
 pub struct Outcomes {
@@ -101,17 +117,16 @@ pub struct Outcomes {
     runs: runs::Runs,
     hangs: hangs::Hangs,
     tasks: tasks::Tasks,
-    /// What the last judgement found about workers, by the symptom's key.
-    findings: BTreeMap<u64, workers::Finding>,
+    workers: workers::Judge,
     setbacks: Vec<Setback>,
+    red_projects: Vec<RedProject>,
 }
 
 impl Outcomes {
     pub fn record(&mut self, attempt: &Attempt) {
         self.recent.record(attempt);
-        if let Some(task) = &attempt.sample {
-            self.tasks.record(attempt, task);
-        }
+        self.workers.record(attempt);
+        self.tasks.record(attempt);
         if let Some(batch) = &attempt.batch {
             self.runs.record(attempt, batch);
         }
@@ -128,50 +143,51 @@ impl Outcomes {
     }
 
     /// Judges all that has been recorded. `present` has the ids of the workers that are in service or held.
-    pub fn judge(&mut self, present: &BTreeSet<String>, now_ms: u64) {
-        let earlier_findings = std::mem::take(&mut self.findings);
-        let mut setbacks = Vec::from_iter(fleet::without_verdict(&self.runs, now_ms));
+    pub fn judge(&mut self, present: &BTreeSet<String>, verdicts: &[RunVerdict], now_ms: u64) {
+        let symptoms = Vec::from_iter(symptoms::collect(&self.runs, now_ms));
+        self.workers.compare_across_runs(&symptoms, present);
 
-        for symptom in symptoms::collect(&self.runs, now_ms) {
-            match workers::find(&symptom, present, earlier_findings.get(&symptom.key)) {
-                Some(finding) => {
-                    setbacks.push(finding.setback.clone());
-                    self.findings.insert(symptom.key, finding);
-                }
-                None if symptom.outcome == Outcome::Skipped => {
-                    setbacks.extend(fleet::skipped_everywhere(&symptom))
-                }
-                None => {
-                    setbacks.extend(fleet::failing_everywhere(&symptom).or_else(|| fleet::flaky(&symptom)))
-                }
+        // An error is reported once: as the fault of some workers or of all, as a red project's, or as a flaky test's.
+        let mut setbacks = Vec::new();
+        let mut reported = BTreeSet::new();
+        let mut unexplained = Vec::new();
+        for symptom in &symptoms {
+            let Some(setback) = self.workers.setback(symptom).or_else(|| fleet::everywhere(symptom)) else {
+                unexplained.push(symptom);
+                continue;
+            };
+            if tells_somebody(&setback) {
+                reported.insert(symptom.key);
             }
+            setbacks.push(setback);
         }
+
+        self.red_projects = red_projects::find(&self.runs, verdicts, &mut reported, now_ms);
+        unexplained.retain(|symptom| !reported.contains(&symptom.key));
+        setbacks.extend(unexplained.into_iter().filter_map(fleet::flaky));
+
+        setbacks.extend(verdicts::setback(&self.runs, &self.hangs, now_ms));
         setbacks.extend(churn::setback(&self.recent, now_ms));
         setbacks.extend(fleet::slow_everywhere(&self.runs, now_ms));
-
-        // One fault can have several symptoms. Each place is reported with its worst.
-        setbacks.sort_by_key(|setback| {
-            let holds_up_runs = setback.outcome != Outcome::Skipped;
-            Reverse((setback.is_fault, holds_up_runs, setback.spoiled_runs, setback.names.len()))
-        });
-        self.setbacks.clear();
-        for setback in setbacks {
-            let covers = |worse: &Setback| {
-                worse.scope == setback.scope && setback.names.iter().all(|name| worse.names.contains(name))
-            };
-            if !self.setbacks.iter().any(covers) {
-                self.setbacks.push(setback);
-            }
-        }
+        self.setbacks = worst_of_each_place(setbacks);
     }
 
-    /// The setbacks, with the faults first.
+    /// The setbacks, beginning with those that somebody must hear of.
     pub fn setbacks(&self, now_ms: u64) -> Vec<Setback> {
         let mut setbacks = Vec::from_iter(self.hangs.setback(now_ms));
         setbacks.extend_from_slice(&self.setbacks);
-        setbacks.sort_by_key(|setback| !setback.is_fault);
+        setbacks.sort_by_key(|setback| !tells_somebody(setback));
         setbacks.truncate(MAX_SETBACKS);
         setbacks
+    }
+
+    pub fn red_projects(&self) -> &[RedProject] {
+        &self.red_projects
+    }
+
+    /// After how long without a finished task busy workers count as stuck. `None` if no task has finished lately.
+    pub fn overdue_stall_ms(&self) -> Option<u64> {
+        self.tasks.overdue_stall_ms()
     }
 
     /// Set while most tasks fail on most workers. `pool_size` counts the workers that meet one of some demands.
@@ -183,24 +199,21 @@ impl Outcomes {
         self.tasks.wave(now_ms, pool_size)
     }
 
-    /// The strongest and newest evidence that this worker is at fault.
+    /// The workers of the `survey` that do worse than their peers, by id.
+    pub fn suspects(&mut self, survey: &Survey) -> BTreeMap<Arc<str>, Suspect> {
+        let evidence =
+            workers::Evidence { survey, runs: &self.runs, recent: &self.recent, hangs: &self.hangs };
+        self.workers.suspects(evidence)
+    }
+
+    /// What the last judgement of runs holds against this worker.
     pub fn suspect(&self, worker_id: &str) -> Option<&Suspect> {
-        let suspects = self.findings.values().filter_map(|finding| finding.suspects.get(worker_id));
-        suspects.max_by_key(|suspect| (suspect.why_not_held.is_none(), suspect.last_failure_ms))
+        self.workers.suspect_across_runs(worker_id)
     }
 
-    /// Whether a commit that breaks on some workers would explain this worker's latest failed tests.
-    pub fn may_be_the_commit(&self, worker: &WorkerSpec) -> bool {
-        grounds::may_be_the_commit(&self.runs, worker)
-    }
-
-    /// Whether the worker is stuck in a test in which another worker is stuck too.
-    pub(crate) fn shares_a_hang(&self, worker_id: &str, now_ms: u64) -> bool {
-        self.hangs.is_shared(worker_id, now_ms)
-    }
-
-    pub(crate) fn last_error(&self, worker_id: &str) -> Option<&str> {
-        self.recent.last_error(worker_id)
+    /// The demands of the worker's latest tasks.
+    pub(crate) fn recent_demands(&self, worker_id: &str) -> impl Iterator<Item = Arc<Demand>> {
+        self.workers.recent_demands(worker_id).filter_map(Weak::upgrade)
     }
 
     pub fn by_worker(&self, now_ms: u64) -> WorkerOutcomes {
@@ -209,8 +222,38 @@ impl Outcomes {
 
     /// Drops the recent outcomes of the workers that the cluster has forgotten.
     pub fn retain_workers(&mut self, is_known: impl Fn(&str) -> bool) {
-        self.recent.retain(is_known);
+        self.recent.retain(&is_known);
+        self.workers.retain(&is_known);
     }
+}
+
+fn tells_somebody(setback: &Setback) -> bool {
+    setback.is_fault || setback.harm != Harm::Limited
+}
+
+/// One fault can have several symptoms. Returns the worst setback of each place, with the worst place first.
+fn worst_of_each_place(mut setbacks: Vec<Setback>) -> Vec<Setback> {
+    setbacks.sort_by_key(|setback| {
+        let is_blocking = setback.harm == Harm::Blocking;
+        let holds_up_runs = setback.outcome != Outcome::Skipped;
+        let extent = (setback.spoiled_runs, setback.names.len());
+        Reverse((is_blocking, tells_somebody(setback), holds_up_runs, setback.is_fault, extent))
+    });
+
+    let mut worst: Vec<Setback> = Vec::new();
+    for setback in setbacks {
+        // A proven fault can be graver than a setback that sorts before it.
+        let covers = |worse: &Setback| {
+            let is_as_grave = worse.is_fault || !setback.is_fault || setback.outcome == Outcome::Skipped;
+            is_as_grave
+                && worse.scope == setback.scope
+                && setback.names.iter().all(|name| worse.names.contains(name))
+        };
+        if !worst.iter().any(covers) {
+            worst.push(setback);
+        }
+    }
+    worst
 }
 
 /// A hash that is the same on every node.

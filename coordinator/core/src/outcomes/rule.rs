@@ -6,11 +6,13 @@ pub(super) const MIN_RUNS: usize = 3;
 /// One run is enough if a worker has been broken from its start, and has failed this many tests with one error.
 pub(super) const MANY_TESTS: usize = 10;
 /// This many good runs in a row end a setback.
-const RUNS_TO_RECOVER: usize = 3;
+pub(super) const RUNS_TO_RECOVER: usize = 3;
+/// A project's or a place's *recent* runs are this many of its latest.
+pub(super) const RECENT_RUNS: usize = 10;
 /// A place must fail this many times as often as the reference.
 const RATE_FACTOR: usize = 4;
 /// A difference is unusual if its probability by chance is below this value.
-pub(crate) const UNUSUAL_BELOW: f64 = 1e-4;
+pub(super) const UNUSUAL_BELOW: f64 = 1e-4;
 /// Larger tallies are scaled down to this total, because the cost of the test grows with the square of the total.
 const MAX_TESTED_TOTAL: usize = 512;
 /// Work is overdue if it takes this many times as long as usual, and this much longer.
@@ -19,14 +21,14 @@ const OVERDUE_MS: u64 = 5_000;
 
 /// How many results there are, and how many of them are failures.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Tally {
-    pub(crate) failed: usize,
-    pub(crate) total: usize,
+pub(super) struct Tally {
+    pub(super) failed: usize,
+    pub(super) total: usize,
 }
 
 impl Tally {
     /// Counts results, each of which is true if it is a failure.
-    pub(crate) fn count(failures: impl IntoIterator<Item = bool>) -> Tally {
+    pub(super) fn count(failures: impl IntoIterator<Item = bool>) -> Tally {
         let mut tally = Tally::default();
         for has_failed in failures {
             tally.failed += usize::from(has_failed);
@@ -35,15 +37,15 @@ impl Tally {
         tally
     }
 
-    pub(crate) fn passed(self) -> usize {
+    pub(super) fn passed(self) -> usize {
         self.total - self.failed
     }
 
-    pub(crate) fn fails_half(self) -> bool {
+    pub(super) fn fails_half(self) -> bool {
         self.failed > 0 && 2 * self.failed >= self.total
     }
 
-    pub(crate) fn is_far_worse_than(self, reference: Tally) -> bool {
+    pub(super) fn is_far_worse_than(self, reference: Tally) -> bool {
         // This compares the two rates, without the divisions.
         self.fails_half() && self.failed * reference.total >= RATE_FACTOR * reference.failed * self.total
     }
@@ -55,7 +57,7 @@ impl Tally {
 
     /// Fisher's exact test: the chance that at least this many of all failures fall on this side, if the side makes no
     /// difference.
-    pub(crate) fn chance_beside(self, reference: Tally) -> f64 {
+    pub(super) fn chance_beside(self, reference: Tally) -> f64 {
         let own = self.scaled_down();
         let other = reference.scaled_down();
         // The logarithm of "n choose k". The number itself could overflow.

@@ -1,6 +1,7 @@
 //! The outcomes of the latest test runs. A *part* is all that one worker did for one run.
 
 use super::grounds::are_equal;
+use super::rule::Pace;
 use super::symptoms::shape_of;
 use super::{Attempt, Batch, Origin, hash_of};
 use crate::command::WorkerSpec;
@@ -26,6 +27,11 @@ const MAX_TEST_CHARS: usize = 160;
 const QUIET_MS: u64 = 5_000;
 /// How many earlier runs are searched for a test's usual duration.
 const TIMED_RUNS: usize = 3;
+/// How many green runs say how long a run usually takes.
+const USUAL_RUNS: usize = 9;
+/// A run that is cancelled after this many times its usual time, and this much later, was waited for in vain.
+const IN_VAIN_FACTOR: u64 = 2;
+const IN_VAIN_MS: u64 = 10_000;
 
 /// A hash of a test's name.
 pub(super) type TestId = u64;
@@ -50,10 +56,13 @@ pub enum RunProgress {
     Failed,
     /// The run has finished, and some of its tests have no result.
     Incomplete,
-    Cancelled,
+    Cancelled {
+        /// Until when its client waited for it.
+        given_up_ms: u64,
+    },
 }
 
-/// How many runs have ended. A run that its user gave up is not counted.
+/// How many runs have ended. A run that its user gave up within its usual time is not counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RunTotals {
     pub with_verdict: u64,
@@ -137,14 +146,17 @@ impl Part {
 
 #[derive(Default)]
 pub(super) struct Run {
-    id: String,
+    pub(super) id: String,
     pub(super) origin: Origin,
     /// By worker id.
     pub(super) parts: BTreeMap<String, Part>,
     pub(super) passes: BTreeMap<TestId, Pass>,
     pub(super) end: Option<End>,
+    /// Set if it has no verdict because it was cancelled far beyond its usual time.
+    pub(super) waited_in_vain: Option<Pace>,
     /// A run can resume after its end, but counts only once.
     is_counted: bool,
+    began_ms: u64,
     pub(super) last_ms: u64,
     bytes: usize,
 }
@@ -168,11 +180,26 @@ impl Run {
         other.inputs.is_some() && self.origin.inputs == other.inputs && self.has_client_of(other)
     }
 
+    /// The failures of the tests that passed in no rerun.
+    pub(super) fn lasting_failures(&self) -> impl Iterator<Item = &Failure> {
+        let failures = self.parts.values().flat_map(|part| &part.failures);
+        failures.filter(|failure| !self.passes.contains_key(&failure.test))
+    }
+
     fn add(&mut self, attempt: &Attempt, batch: &Batch, usual_ms: u64) {
         self.end = None;
+        self.began_ms = self.began_ms.min(attempt.submitted_ms);
         self.last_ms = attempt.ended_ms;
-        if self.origin.project.is_none() {
+
+        // The run's files may still change while its workers get ready, so its first tests have the last word.
+        let has_results = self.parts.values().any(|part| part.has_results);
+        if !has_results && (batch.origin.project.is_some() || self.origin.project.is_none()) {
             self.origin = batch.origin.clone();
+        }
+
+        let never_reached_worker = attempt.outcome == Outcome::Other && attempt.took_ms == 0;
+        if never_reached_worker {
+            return;
         }
 
         let part = self.parts.entry(attempt.worker.worker_id.clone()).or_insert_with(|| {
@@ -275,6 +302,34 @@ impl Run {
             _ => End::Abandoned,
         })
     }
+
+    /// How long an abandoned run was waited for, if that is far beyond the time of the `earlier` runs like it.
+    fn wait_in_vain(&self, progress: RunProgress, earlier: &[Run]) -> Option<Pace> {
+        let given_up_ms = match progress {
+            RunProgress::Cancelled { given_up_ms } => given_up_ms,
+            _ => self.last_ms,
+        };
+        let took_ms = given_up_ms.saturating_sub(self.began_ms);
+        let usual_ms = self.usual_ms(earlier)?;
+
+        let is_far_beyond = took_ms >= (IN_VAIN_FACTOR * usual_ms).max(usual_ms + IN_VAIN_MS);
+        is_far_beyond.then_some(Pace { took_ms, usual_ms })
+    }
+
+    /// The median time of the latest green runs with the same options. Without one, the project's longest counts.
+    fn usual_ms(&self, earlier: &[Run]) -> Option<u64> {
+        let is_green_of_project =
+            |run: &&Run| run.end == Some(End::Green) && run.has_project_of(&self.origin);
+        let green = earlier.iter().rev().filter(is_green_of_project);
+        let took_ms = |run: &Run| run.last_ms.saturating_sub(run.began_ms);
+
+        let alike = green.clone().filter(|run| run.origin.options == self.origin.options);
+        let mut times_ms = Vec::from_iter(alike.take(USUAL_RUNS).map(took_ms));
+        times_ms.sort_unstable();
+
+        let median_ms = times_ms.get(times_ms.len() / 2).copied();
+        median_ms.or_else(|| green.map(took_ms).max())
+    }
 }
 
 fn took_ms(result: &TestResult) -> u32 {
@@ -293,7 +348,7 @@ impl Runs {
     pub(super) fn record(&mut self, attempt: &Attempt, batch: &Batch) {
         let index = self.0.iter().rposition(|run| run.id == batch.run_id).unwrap_or(self.0.len());
         if index == self.0.len() {
-            self.0.push(Run { id: batch.run_id.clone(), ..Run::default() });
+            self.0.push(Run { id: batch.run_id.clone(), began_ms: attempt.submitted_ms, ..Run::default() });
         }
 
         // A new test is taken to have had its usual time.
@@ -325,11 +380,19 @@ impl Runs {
 
     pub(super) fn settle(&mut self, now_ms: u64, progress_of: impl Fn(&str) -> RunProgress) -> RunTotals {
         let mut totals = RunTotals::default();
-        for run in &mut self.0 {
+        for index in 0..self.0.len() {
+            let (earlier, later) = self.0.split_at_mut(index);
+            let run = &mut later[0];
             if run.end.is_some() || now_ms < run.last_ms + QUIET_MS {
                 continue;
             }
-            run.end = run.end_for(progress_of(&run.id));
+
+            let progress = progress_of(&run.id);
+            run.end = run.end_for(progress);
+            if run.end == Some(End::Abandoned) {
+                run.waited_in_vain = run.wait_in_vain(progress, earlier);
+                run.end = Some(if run.waited_in_vain.is_some() { End::NoVerdict } else { End::Abandoned });
+            }
 
             let total = match run.end {
                 Some(End::Green | End::Red) => &mut totals.with_verdict,

@@ -5,9 +5,9 @@
 //!
 //! An *occasion* is a part of a run in which the symptom could have shown.
 
-use super::hash_of;
-use super::rule::{MANY_TESTS, MIN_RUNS, OVERDUE_FACTOR, Pace, Tally};
+use super::rule::{MANY_TESTS, MIN_RUNS, OVERDUE_FACTOR, Pace, RECENT_RUNS, Tally};
 use super::runs::{End, Failure, Part, Run, Runs, TestId};
+use super::{Origin, hash_of};
 use api::outcome::{Outcome, Scope, Setback};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +19,6 @@ const MAX_ERRORS: usize = 32;
 const MAX_TESTS: usize = 32;
 /// The time that a part is allowed for starting its runner.
 const START_MS: u64 = 1_000;
-/// A setback's severity follows this many of the latest runs.
-const GRADED_RUNS: usize = 10;
 
 pub(super) struct Occasion<'a> {
     /// The run's position in [`Symptom::runs`].
@@ -217,8 +215,13 @@ fn of_error<'a>(runs: &'a [Run], error: &TestError) -> Option<Symptom<'a>> {
     if runs_without_the_tests >= MIN_RUNS {
         return None;
     }
-    let key = hash_of((error.outcome, error.shape, &origin.project));
+    let key = key_of_error(error.outcome, error.shape, origin);
     Some(Symptom { key, outcome: error.outcome, runs, occasions })
+}
+
+/// The [`Symptom::key`] of an error in the project of `origin`.
+pub(super) fn key_of_error(outcome: Outcome, shape: u64, origin: &Origin) -> u64 {
+    hash_of((outcome, shape, &origin.project))
 }
 
 fn occasions_of_error<'a>(index: usize, run: &'a Run, error: &TestError) -> Vec<Occasion<'a>> {
@@ -294,7 +297,7 @@ pub(super) fn setback(scope: Scope, outcome: Outcome, bad: &[&Occasion], runs: &
     let onset = bad.first().map_or(runs.len(), |occasion| occasion.index);
     let ended = (onset..runs.len()).filter(|index| runs[*index].end.is_some_and(|end| end != End::Abandoned));
 
-    let recent = Tally::count(ended.rev().take(GRADED_RUNS).map(|index| spoiled.contains(&index)));
+    let recent = Tally::count(ended.rev().take(RECENT_RUNS).map(|index| spoiled.contains(&index)));
     setback.spoiled_runs = recent.failed as u32;
     setback.recent_runs = recent.total as u32;
     setback

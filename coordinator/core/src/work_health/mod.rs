@@ -1,15 +1,13 @@
 //! Whether work gets done: the leader's review of its workers and its queue.
 //!
-//! `records` keeps each worker's last results, `outliers` compares them with those of other workers, and `progress`
-//! finds work that stands still. [`crate::outcomes`] adds the workers that spoil one run after another.
-//! This module decides which workers to *hold*, that is, to take out of service (see
-//! `machine::worker_holds`). Its decisions take effect only as logged commands.
+//! [`crate::outcomes`] says which workers do worse than their peers, and `progress` finds work that stands still. This
+//! module decides which workers to *hold*, that is, to take out of service (see `machine::worker_holds`). Its decisions
+//! take effect only as logged commands.
 //!
 //! Terms in this module:
 //!
 //! - A *survey* is the state machine's summary of its workers and its queue.
-//! - A *charge* is the evidence that a worker does worse than the others. It is *confirmed* if the tasks can't be to
-//!   blame, and is a *suspicion* otherwise.
+//! - A [`Suspect`] is *confirmed* if the tasks can't be to blame, and is under a *suspicion* otherwise.
 //! - A worker under an automatic hold gets *trials*: single tasks that test it. They can confirm the hold too.
 //! - A *demand* is what a task requires of a worker. A *pool* is the workers that would take tasks with one demand.
 //! - A *limited* worker, such as that of a CI job, takes only the tasks that require one of its labels.
@@ -17,32 +15,20 @@
 //! Invariant: automatic holds leave at least half of every pool in service, and so never take the last worker that
 //! meets a requirement. They are lifted when a pool shrinks or a new requirement arrives.
 
-mod outliers;
 mod progress;
-mod records;
 
 use crate::command::HoldChange;
 use crate::machine::survey::SurveyedWorker;
 use crate::machine::{Demand, Survey, WorkerStatus};
 use crate::outcomes::{Outcomes, Suspect};
-use api::outcome::Outcome;
 use api::work::{BadWorker, Work};
 use api::worker::wanted;
-use records::{Charge, Record, Records};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// For this long after a worker has spoilt a run, its trials must be tests. Without a limit, it would stay held if no
 /// tests came.
 const TESTS_ONLY_MS: u64 = 5 * 60_000;
-
-/// The leader's memory of its workers' results.
-#[derive(Default)]
-pub struct Reviewer {
-    records: Records,
-    /// How many ended attempts the earlier surveys have reported.
-    endings_seen: u64,
-}
 
 /// The outcome of one review.
 pub struct Review {
@@ -57,142 +43,84 @@ pub struct Review {
     pub tried_with_tests: BTreeSet<String>,
 }
 
-impl Reviewer {
-    /// The argument for the next [`crate::machine::Machine::survey`].
-    pub fn endings_seen(&self) -> u64 {
-        self.endings_seen
-    }
+/// Decides which automatic holds to place, confirm or lift, and reports on the health of the work. If the cluster can't
+/// hold workers yet, `why_unsupported` says why.
+pub fn review(survey: &Survey, outcomes: &mut Outcomes, why_unsupported: Option<&str>) -> Review {
+    let mut review = Review {
+        changes: Vec::new(),
+        work: progress::report(survey),
+        held_for_runs: Vec::new(),
+        tried_with_tests: BTreeSet::new(),
+    };
+    let why_no_holds = if survey.automatic_off { Some("the automatic hold is off") } else { why_unsupported };
+    let suspects = outcomes.suspects(survey);
 
-    /// Decides which automatic holds to place, confirm or lift, and reports on the health of the work. If the
-    /// cluster can't hold workers yet, `why_unsupported` says why.
-    pub fn review(&mut self, survey: &Survey, outcomes: &Outcomes, why_unsupported: Option<&str>) -> Review {
-        self.endings_seen = survey.endings_seen;
-        records::update(&mut self.records, survey);
-        for (worker_id, charge) in outliers::find(&self.records, survey, outcomes) {
-            self.records.entry(worker_id).or_default().accuse(charge);
+    // `held` is updated after each decision, so that the next worker is judged by what would be left in service.
+    let held = survey.workers.iter().filter(|(_, worker)| worker.standing == WorkerStatus::Held);
+    let mut held: BTreeSet<&str> = held.map(|(id, _)| &**id).collect();
+
+    for (id, worker) in &survey.workers {
+        // Only an automatic hold has trials.
+        let suspect = suspects.get(id);
+        let has_automatic_hold = worker.standing == WorkerStatus::Held && worker.trials.is_some();
+        let new_suspect = suspect.filter(|_| worker.is_active());
+        if !has_automatic_hold && new_suspect.is_none() {
+            continue;
+        }
+        if let Some(suspect) = new_suspect
+            && let Some(why) = suspect.why_not_held
+        {
+            review.work.bad_workers.push(in_service(id, suspect, why));
+            continue;
         }
 
-        let mut review = Review {
-            changes: Vec::new(),
-            work: progress::report(survey),
-            held_for_runs: Vec::new(),
-            tried_with_tests: BTreeSet::new(),
-        };
-        let why_no_holds =
-            if survey.automatic_off { Some("the automatic hold is off") } else { why_unsupported };
-        self.decide_holds(survey, outcomes, why_no_holds, &mut review);
-        review
-    }
-
-    /// Judges each worker that has an automatic hold or a new charge, and adds the decisions to `review`. If no worker
-    /// may be held at all, `why_no_holds` says why.
-    fn decide_holds(
-        &self,
-        survey: &Survey,
-        outcomes: &Outcomes,
-        why_no_holds: Option<&str>,
-        review: &mut Review,
-    ) {
-        // `held` is updated after each decision, so that the next worker is judged by what would be left in
-        // service.
-        let held = survey.workers.iter().filter(|(_, worker)| worker.standing == WorkerStatus::Held);
-        let mut held: BTreeSet<&str> = held.map(|(id, _)| &**id).collect();
-
-        for (id, worker) in &survey.workers {
-            let record = self.records.get(id);
-            let charge_by_tasks = record.and_then(|record| record.charge.as_ref());
-            let suspect = outcomes.suspect(id);
-            let charge_by_runs = suspect.map(charge_against);
-            let charge =
-                charge_by_tasks.into_iter().chain(&charge_by_runs).max_by_key(|charge| charge.confirmed);
-
-            // Only an automatic hold has trials.
-            let has_automatic_hold = worker.standing == WorkerStatus::Held && worker.trials.is_some();
-            let is_newly_charged = worker.is_active() && charge.is_some();
-            if !has_automatic_hold && !is_newly_charged {
-                continue;
+        // Suppose that the worker is held, and see whether anything speaks against that.
+        held.insert(id);
+        let objection =
+            why_no_holds.map(str::to_owned).or_else(|| why_needed(worker, suspect, &held, survey, outcomes));
+        if let Some(why) = objection {
+            held.remove(&**id);
+            review.work.bad_workers.extend(suspect.map(|suspect| in_service(id, suspect, &why)));
+            if has_automatic_hold {
+                review.changes.push(HoldChange::Reprieve { worker_id: id.to_string(), why });
             }
-
-            if let Some(suspect) = suspect
-                && is_newly_charged
-                && charge_by_tasks.is_none()
-                && let Some(why) = why_not_to_hold(suspect, record)
-            {
-                review.report_not_held(id, &charge_against(suspect), why);
-                continue;
-            }
-
-            // Suppose that the worker is held, and see whether anything speaks against that.
-            held.insert(id);
-            let objection =
-                why_no_holds.map(str::to_owned).or_else(|| why_needed(worker, record, charge, &held, survey));
-            if let Some(why) = objection {
-                held.remove(&**id);
-                if let Some(charge) = charge {
-                    review.report_not_held(id, charge, &why);
-                }
-                if has_automatic_hold {
-                    review.changes.push(HoldChange::Reprieve { worker_id: id.to_string(), why });
-                }
-            } else if let Some(charge) = charge {
-                let confirms_hold = charge.confirmed && !has_confirmed_hold(worker);
-                if is_newly_charged || confirms_hold {
-                    review.place_or_confirm_hold(id, charge);
-                }
-                if let Some(charge) = &charge_by_runs {
-                    review.held_for_runs.push(in_service(id, charge, "its hold is being reviewed"));
-                }
-                if suspect.is_some_and(|suspect| needs_tests_as_trials(suspect, survey.now_ms)) {
-                    review.tried_with_tests.insert(id.to_string());
-                }
-            }
+        } else if let Some(suspect) = suspect {
+            review.hold(worker, suspect, survey.now_ms);
         }
     }
+    review
 }
 
 impl Review {
-    /// Reports a charged worker that stays in service for the reason `why`.
-    fn report_not_held(&mut self, worker_id: &str, charge: &Charge, why: &str) {
-        self.work.bad_workers.push(in_service(worker_id, charge, why));
-    }
+    /// Places the worker's hold, confirms it, or keeps it as it is.
+    fn hold(&mut self, worker: &SurveyedWorker, suspect: &Suspect, now_ms: u64) {
+        let worker_id = &worker.spec.worker_id;
+        let confirms_hold = suspect.is_confirmed && !has_confirmed_hold(worker);
+        if worker.is_active() || confirms_hold {
+            self.changes.push(HoldChange::Suspect {
+                worker_id: worker_id.clone(),
+                why: suspect.evidence.clone(),
+                failures: suspect.failures,
+                confirmed: suspect.is_confirmed,
+            });
+        }
 
-    fn place_or_confirm_hold(&mut self, worker_id: &str, charge: &Charge) {
-        self.changes.push(HoldChange::Suspect {
-            worker_id: worker_id.to_owned(),
-            why: charge.evidence.clone(),
-            failures: charge.failures,
-            confirmed: charge.confirmed,
-        });
+        let Some(spoiled_run_ms) = suspect.spoiled_run_ms else { return };
+        self.held_for_runs.push(in_service(worker_id, suspect, "its hold is being reviewed"));
+        if suspect.is_tried_with_tests && now_ms.saturating_sub(spoiled_run_ms) < TESTS_ONLY_MS {
+            self.tried_with_tests.insert(worker_id.clone());
+        }
     }
 }
 
-fn in_service(worker_id: &str, charge: &Charge, why_not_held: &str) -> BadWorker {
+fn in_service(worker_id: &str, suspect: &Suspect, why_not_held: &str) -> BadWorker {
     BadWorker {
         worker_id: worker_id.to_owned(),
-        evidence: charge.evidence.clone(),
-        failures: charge.failures,
-        confirmed: charge.confirmed,
+        evidence: suspect.evidence.clone(),
+        failures: suspect.failures,
+        confirmed: suspect.is_confirmed,
         not_held_because: Some(why_not_held.to_owned()),
     }
-}
-
-fn charge_against(suspect: &Suspect) -> Charge {
-    Charge { evidence: suspect.evidence.clone(), failures: suspect.failures, confirmed: suspect.is_confirmed }
-}
-
-fn needs_tests_as_trials(suspect: &Suspect, now_ms: u64) -> bool {
-    // A batch would only be lost on a worker that picks up no tasks.
-    suspect.outcome != Outcome::Unanswered && now_ms.saturating_sub(suspect.last_failure_ms) < TESTS_ONLY_MS
-}
-
-fn why_not_to_hold(suspect: &Suspect, record: Option<&Record>) -> Option<&'static str> {
-    if suspect.why_not_held.is_some() {
-        return suspect.why_not_held;
-    }
-    if record.is_some_and(|record| record.released_ms >= suspect.last_failure_ms) {
-        return Some("it has not failed since its hold ended");
-    }
-    None
 }
 
 fn has_confirmed_hold(worker: &SurveyedWorker) -> bool {
@@ -202,12 +130,12 @@ fn has_confirmed_hold(worker: &SurveyedWorker) -> bool {
 /// Why the cluster can't do without this worker, given that all of `held` would be out of service.
 fn why_needed(
     worker: &SurveyedWorker,
-    record: Option<&Record>,
-    charge: Option<&Charge>,
+    suspect: Option<&Suspect>,
     held: &BTreeSet<&str>,
     survey: &Survey,
+    outcomes: &Outcomes,
 ) -> Option<String> {
-    let is_confirmed = has_confirmed_hold(worker) || charge.is_some_and(|charge| charge.confirmed);
+    let is_confirmed = has_confirmed_hold(worker) || suspect.is_some_and(|suspect| suspect.is_confirmed);
 
     // First treat all workers as one pool. A limited worker can't stand in for one that takes any task.
     let can_stand_in = |other: &SurveyedWorker| worker.spec.is_limited() || !other.spec.is_limited();
@@ -216,7 +144,7 @@ fn why_needed(
     }
 
     // Then check each pool that the worker belongs to. A demand that names workers by id is not protected.
-    for demand in &current_demands(worker, record, survey) {
+    for demand in &current_demands(worker, survey, outcomes) {
         if demand.names_workers() || !worker.spec.would_take(demand) {
             continue;
         }
@@ -229,14 +157,9 @@ fn why_needed(
 }
 
 /// The demands of the worker's recent and running tasks, and of all tasks that could be assigned now.
-fn current_demands(
-    worker: &SurveyedWorker,
-    record: Option<&Record>,
-    survey: &Survey,
-) -> BTreeSet<Arc<Demand>> {
-    let recent =
-        record.into_iter().flat_map(|record| &record.samples).filter_map(|sample| sample.demand.upgrade());
-    let running = worker.oldest.iter().chain(&worker.newest).map(|it| Arc::clone(&it.task.spec.demand));
+fn current_demands(worker: &SurveyedWorker, survey: &Survey, outcomes: &Outcomes) -> BTreeSet<Arc<Demand>> {
+    let recent = outcomes.recent_demands(&worker.spec.worker_id);
+    let running = worker.oldest.iter().chain(&worker.newest).map(|it| Arc::clone(&it.task.demand));
     recent.chain(running).chain(survey.due.keys().cloned()).collect()
 }
 

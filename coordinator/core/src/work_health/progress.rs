@@ -80,10 +80,10 @@ fn stall_of(demand: &Demand, waiting: u64, survey: &Survey) -> Option<Stall> {
 
     oldest_attempts.sort_by_key(|(_, attempt)| attempt.assigned_ms);
     let shown = oldest_attempts.iter().take(SHOWN_TASKS).map(|(worker, attempt)| LongTask {
-        task_id: attempt.task.spec.id.to_string(),
+        task_id: attempt.task.id.to_string(),
         worker_id: worker.spec.worker_id.clone(),
         running_ms: survey.now_ms.saturating_sub(attempt.assigned_ms),
-        timeout_ms: attempt.task.spec.timeout_ms,
+        timeout_ms: attempt.task.timeout_ms,
     });
     let requirement = if stalls_all_workers(demand, survey) {
         None

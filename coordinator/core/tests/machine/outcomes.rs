@@ -1,13 +1,15 @@
 //! What the rule finds in a team's test runs, and what it must leave alone.
 
+mod harm;
+mod month;
 mod skips;
 mod team;
 
 use crate::work_health::farm::{End, Farm};
-use api::outcome::{Outcome, Scope, Setback};
-use coordinator_core::command::HoldChange;
+use api::outcome::{Harm, Outcome, Scope, Setback};
+use coordinator_core::command::{Command, HoldChange};
 use coordinator_core::outcomes::{Attempt, Batch, Outcomes, RunTotals, RunningTest, hash_of};
-use coordinator_core::work_health::Reviewer;
+use coordinator_core::work_health;
 use std::collections::BTreeSet;
 use team::{Team, Try};
 
@@ -184,7 +186,7 @@ fn only_passed_tests_lift_the_hold_on_a_worker_that_has_spoilt_runs() {
 fn any_task_is_a_trial_again_if_no_tests_come() {
     let mut farm = Farm::of(THREE);
     farm.outcomes = with_a_bad_image(0).outcomes;
-    let last_failure_seconds = farm.outcomes.suspect("b").unwrap().last_failure_ms / 1_000;
+    let last_failure_seconds = farm.outcomes.suspect("b").unwrap().spoiled_run_ms.unwrap() / 1_000;
     farm.run(last_failure_seconds + 300, 0, |_, _| End::Pass(0));
     assert!(farm.machine.is_held("b"));
 
@@ -200,7 +202,7 @@ fn a_suspect_stays_listed_in_case_its_hold_ends_before_the_next_review() {
     farm.run(1, 0, |_, _| End::Pass(0));
     assert!(farm.machine.is_held("b"));
 
-    let review = Reviewer::default().review(&farm.machine.survey(1_000, 0), &farm.outcomes, None);
+    let review = work_health::review(&farm.machine.survey(1_000), &mut farm.outcomes, None);
 
     assert!(review.held_for_runs.iter().any(|bad| bad.worker_id == "b" && bad.confirmed));
 }
@@ -243,15 +245,55 @@ fn a_large_fleet_is_judged_by_its_labels() {
     assert!(setback.is_fault && setback.evidence.contains("image=new"), "{setback:?}");
 }
 
+/// The leader's verdicts on the team's workers.
+fn verdicts_on(team: Team) -> Vec<String> {
+    let lines = Vec::from_iter(team.workers.values().map(|worker| {
+        let labels = worker.labels.iter().map(|(key, value)| format!(" labels={key}:{value}"));
+        worker.worker_id.clone() + &String::from_iter(labels)
+    }));
+
+    let mut farm = Farm::of(&Vec::from_iter(lines.iter().map(String::as_str)));
+    farm.outcomes = team.outcomes;
+    farm.run(1, 0, |_, _| End::Pass(0));
+    farm.verdicts()
+}
+
 #[test]
-fn a_commit_that_breaks_on_one_pool_is_only_a_note() {
-    let mut team = after_a_green_run(&["a", "b labels=os:mac", "c labels=os:mac"]);
+fn a_commit_that_breaks_on_one_pool_is_reported_and_holds_nobody_however_many_tests_it_breaks() {
+    for broken_tests in [12, 18, 36] {
+        let mut team = after_a_green_run(&["a", "b labels=os:mac", "c labels=os:mac"]);
 
-    team.run(20, broken_on("bc"));
+        team.run(20, |it| fails_if(it.worker != "a" && it.test < broken_tests, MISSING));
 
-    assert_eq!(only(&team).names, ["b", "c"]);
-    assert_eq!(team.ever_at_fault, BTreeSet::new());
-    assert!(team.outcomes.may_be_the_commit(&team.workers["b"]));
+        let setback = only(&team);
+        assert_eq!((setback.names, setback.harm), (vec!["b".to_owned(), "c".to_owned()], Harm::Shared));
+        assert_eq!(team.ever_at_fault, BTreeSet::new());
+        assert_eq!(verdicts_on(team), [""; 0], "{broken_tests} tests");
+    }
+}
+
+#[test]
+fn a_worker_that_fails_what_its_equals_pass_is_held_however_many_tests_that_is() {
+    for broken_tests in [12, 18, 36] {
+        let mut team = after_a_green_run(THREE);
+
+        team.run(5, |it| fails_if(it.worker == "b" && it.test < broken_tests, "the lock is taken"));
+
+        assert!(only(&team).is_fault);
+        assert_eq!(verdicts_on(team), ["b bad, held"], "{broken_tests} tests");
+    }
+}
+
+#[test]
+fn a_worker_that_fails_most_batches_is_held_within_one_run_unless_it_has_no_equal() {
+    for (worker, is_held) in [("b", true), ("b labels=os:mac", false)] {
+        let mut team = with_a_larger_suite(&["a", worker, "c"]);
+        team.run(1, green);
+
+        team.run(1, b_is_broken);
+
+        assert_eq!(!verdicts_on(team).is_empty(), is_held, "{worker}");
+    }
 }
 
 /// The leader's verdicts on a pool that restarts this many times, and fails ever since the last of them.
@@ -312,17 +354,6 @@ fn retrying_a_red_commit_after_a_restart_of_all_workers_is_nothing() {
     team.run(6, broken_on("abc"));
 
     assert_eq!(team.setbacks(), []);
-}
-
-#[test]
-fn tests_that_fail_everywhere_in_several_commits_are_a_note_with_their_error() {
-    let mut team = after_a_green_run(THREE);
-
-    team.run(3, broken_on("abc"));
-
-    let setback = only(&team);
-    assert_eq!((setback.scope, setback.is_fault), (Scope::Fleet, false));
-    assert!(setback.evidence.contains(MISSING), "{setback:?}");
 }
 
 #[test]
@@ -416,6 +447,7 @@ fn runs_without_a_verdict_are_a_fault_unless_one_persons_environment_explains_th
     for (user, expected) in [("ci", (Scope::Fleet, true)), ("ann", (Scope::Client, false))] {
         let mut team = after_a_green_run(THREE);
         team.user = user;
+        team.labels = "starter=person".into();
         team.unready.extend(THREE.iter().map(|worker| (*worker, Outcome::NotStarted)));
 
         team.run(3, green);
@@ -476,10 +508,10 @@ fn machines_that_keep_being_lost_are_a_fault_unless_they_did_their_work_or_went_
             team.now_ms += pause_ms;
         }
 
-        team.outcomes.judge(&BTreeSet::new(), team.now_ms);
+        team.outcomes.judge(&BTreeSet::new(), &[], team.now_ms);
         assert_eq!(team.setbacks().len(), setbacks, "{passes} passes, {pause_ms} ms apart");
 
-        team.outcomes.judge(&BTreeSet::new(), team.now_ms + 180_000);
+        team.outcomes.judge(&BTreeSet::new(), &[], team.now_ms + 180_000);
         assert_eq!(team.setbacks(), []);
     }
 }

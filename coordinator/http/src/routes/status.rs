@@ -46,6 +46,7 @@ fn facts(app: &App, backlog: &Backlog, drift: Drift) -> NodeFacts {
     facts.exceeds_quota = app.node.exceeds_quota();
     facts.lacks_any_worker = backlog.lacks_any_worker();
     facts.stopped_workers = backlog.stopped_workers();
+    facts.missed_workers = backlog.missed_workers();
     facts.errands = app.node.machine().unstarted_errands();
     facts.start = app.node.start_progress();
     facts.relays = true;

@@ -5,10 +5,12 @@
 
 use super::quotes::{Quoter, last_error_line};
 use api::outcome::Outcome;
-use api::run::{BatchResult, TESTS, TestBatch, TestOutcome, TestResult};
+use api::run::{BatchResult, RunDescription, TESTS, TestBatch, TestOutcome, TestResult};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use coordinator_core::machine::EndedAttempt;
-use coordinator_core::outcomes::{Attempt, Batch, MAX_FAILURES_OF_PART, MAX_SKIPS_OF_BATCH, Origin, hash_of};
+use coordinator_core::outcomes::{
+    Attempt, Batch, MAX_FAILURES_OF_PART, MAX_SKIPS_OF_BATCH, Origin, Provenance, hash_of,
+};
 use flate2::read::ZlibDecoder;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -29,6 +31,7 @@ const MAX_ANSWER_BYTES: u64 = 256 << 10;
 struct Context {
     errand: Option<IgnoredAny>,
     whole_group: Vec<IgnoredAny>,
+    run: RunDescription,
 }
 
 #[derive(Default, Deserialize)]
@@ -55,17 +58,19 @@ pub(super) fn read(ended: &EndedAttempt) -> Option<Attempt> {
         && let Ok(config) = serde_json::from_str::<TestBatch>(&ended.task.config)
     {
         let mut results = Vec::new();
+        let mut description = RunDescription::default();
         if config.tests.is_empty() {
             let context: Context = variable(&config, CONTEXT_VARIABLE);
             if context.errand.is_some() || !context.whole_group.is_empty() {
                 return None;
             }
+            description = context.run;
             read_answer(ended, &mut attempt);
         } else {
             results = read_results(ended, &mut attempt);
         }
 
-        let origin = origin_of(ended, &config);
+        let origin = origin_of(ended, &config, &description);
         let run_id = config.session.or_else(|| Some(ended.run.as_ref()?.run_id.clone()));
         attempt.batch =
             run_id.map(|run_id| Batch { run_id, origin, is_rerun: config.again.is_some(), results });
@@ -124,7 +129,8 @@ fn read_results(ended: &EndedAttempt, attempt: &mut Attempt) -> Vec<TestResult> 
     tests
 }
 
-fn origin_of(ended: &EndedAttempt, config: &TestBatch) -> Origin {
+/// `announced` describes the run until it has a record.
+fn origin_of(ended: &EndedAttempt, config: &TestBatch, announced: &RunDescription) -> Origin {
     let Files { roots } = variable(config, api::tree::VARIABLE);
     let packages = Vec::from_iter(roots.iter().filter(|root| root.role == "environment"));
     let variables =
@@ -140,10 +146,24 @@ fn origin_of(ended: &EndedAttempt, config: &TestBatch) -> Origin {
         None
     };
 
+    let run = ended.run.as_deref();
+    let line = |text: &String| api::name::one_line(text, super::quotes::MAX_ERROR_CHARS);
+    let project = run.map_or(&announced.project, |run| &run.project).as_ref().map(line);
+    let user = run.map_or(&announced.started_by, |run| &run.started_by).as_ref().map(line);
+    let labels = run.map_or(&announced.labels, |run| &run.labels);
+    let commit = run.and_then(|run| run.commit.as_ref()).or(config.checkout.as_ref().map(|it| &it.commit));
+
+    let has_ci_variable =
+        config.env.get("CI").is_some_and(|value| !matches!(value.as_str(), "" | "0" | "false"));
+    let pool = ended.task.demand.labels.iter().filter(|(key, _)| super::clients::is_users_label(key));
+
     Origin {
-        folder: api::name::one_line(&config.cwd, super::quotes::MAX_ERROR_CHARS),
-        project: ended.run.as_ref().and_then(|run| run.project.clone()),
-        user: ended.run.as_ref().and_then(|run| run.started_by.clone()),
+        folder: line(&config.cwd),
+        provenance: Provenance::of(user.as_deref(), labels, has_ci_variable),
+        project,
+        user,
+        commit: commit.map(line),
+        pool: hash_of(Vec::from_iter(pool)),
         inputs,
         options: hash_of((&config.arguments, variable_names, has_unseen_inputs)),
         has_unseen_inputs,

@@ -129,7 +129,12 @@ impl Dispatch {
 
 /// Names a pool after the labels that its users require, such as `gpu=a100,os=linux`.
 fn pool_of(labels: &BTreeMap<String, String>) -> String {
-    let of_user = labels.iter().filter(|(key, _)| *key != ID_LABEL && !key.starts_with("holdfast/"));
+    let of_user = labels.iter().filter(|(key, _)| is_users_label(key));
     let pairs = Vec::from_iter(of_user.map(|(key, value)| format!("{key}={value}")));
     if pairs.is_empty() { ANY_POOL.to_owned() } else { api::name::one_line(&pairs.join(","), MAX_POOL_CHARS) }
+}
+
+/// Whether a user has asked for this label, rather than the client by itself.
+pub(super) fn is_users_label(key: &str) -> bool {
+    key != ID_LABEL && !key.starts_with("holdfast/")
 }

@@ -1,7 +1,7 @@
 //! Keeps this node's [`Outcomes`] up to date, whether or not it leads.
 
 use super::{Dispatch, attempts};
-use api::outcome::{Setback, WorkerOutcomes};
+use api::outcome::{RedProject, Setback, WorkerOutcomes};
 use api::past::{FailingTasks, WorkTrends};
 use coordinator_core::outcomes::{Outcomes, RunTotals, RunningTest};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -31,7 +31,9 @@ struct Memory {
 #[derive(Default)]
 struct Published {
     setbacks: Vec<Setback>,
+    red_projects: Vec<RedProject>,
     failing_tasks: Option<FailingTasks>,
+    overdue_stall_ms: Option<u64>,
     workers: WorkerOutcomes,
     totals: RunTotals,
 }
@@ -56,7 +58,15 @@ impl Dispatch {
 
         let published = self.inner.outcomes.published.lock();
         trends.setbacks.clone_from(&published.setbacks);
+        trends.red_projects.clone_from(&published.red_projects);
         trends.failing_tasks.clone_from(&published.failing_tasks);
+        let overdue_stall_ms = published.overdue_stall_ms;
+        drop(published);
+
+        let quiet_ms = self.inner.reviewed.lock().stall.as_ref().map(|stall| stall.quiet_ms);
+        let is_overdue =
+            quiet_ms.zip(overdue_stall_ms).is_some_and(|(quiet_ms, limit_ms)| quiet_ms >= limit_ms);
+        trends.is_stall_overdue = is_overdue && !self.node().machine().is_open_work_private();
         trends
     }
 
@@ -100,7 +110,8 @@ impl Dispatch {
         outcomes.note_running(self.running_tests(now_ms), now_ms);
 
         let present = self.node().machine().present_workers();
-        outcomes.judge(&present, now_ms);
+        let verdicts = self.node().machine().run_verdicts();
+        outcomes.judge(&present, &verdicts, now_ms);
         let setbacks = outcomes.setbacks(now_ms);
         let failing_tasks =
             outcomes.failing_tasks(now_ms, |demands| self.node().machine().count_workers_for(demands));
@@ -108,7 +119,9 @@ impl Dispatch {
 
         let mut published = self.inner.outcomes.published.lock();
         published.setbacks = setbacks;
+        published.red_projects = outcomes.red_projects().to_vec();
         published.failing_tasks = failing_tasks;
+        published.overdue_stall_ms = outcomes.overdue_stall_ms();
         published.workers = workers;
         if counts_runs {
             published.totals.with_verdict += ended.with_verdict;

@@ -13,7 +13,7 @@ use coordinator_core::command::Command;
 use coordinator_core::machine::Survey;
 use coordinator_core::machine::version::HOLDS_SINCE;
 use coordinator_core::scheduler::Offer;
-use coordinator_core::work_health::{Review, Reviewer};
+use coordinator_core::work_health::{self, Review};
 use coordinator_node::NodeError;
 use coordinator_store::Store;
 use std::sync::{Arc, Weak};
@@ -146,30 +146,24 @@ impl Dispatch {
 
     /// Reviews the workers for as long as this node leads.
     pub(super) async fn review_workers(&self) {
-        let mut reviewer = Reviewer::default();
         loop {
             let hold_support = self.hold_support();
             let log_ms = self.node().machine().log_ms();
             let now_log_ms = self.now_log_ms(log_ms);
 
             let started = Instant::now();
-            let mut survey = self.node().machine().survey(now_log_ms, reviewer.endings_seen());
+            let mut survey = self.node().machine().survey(now_log_ms);
             self.add_preparing_workers(&mut survey);
 
-            // The review runs on another thread, because this task also assigns tasks and expires leases. The
-            // reviewer remembers earlier reviews, so that thread hands it back.
+            // The review runs on another thread, because this task also assigns tasks and expires leases.
             let dispatch = self.clone();
             let reviewing = tokio::task::spawn_blocking(move || {
                 let why_no_holds = hold_support.why_no_holds();
-                let review = reviewer.review(&survey, &dispatch.current_outcomes(), why_no_holds.as_deref());
-                (review, reviewer)
+                work_health::review(&survey, &mut dispatch.current_outcomes(), why_no_holds.as_deref())
             });
-            let Ok((Review { changes, mut work, held_for_runs, tried_with_tests }, returned)) =
-                reviewing.await
-            else {
+            let Ok(Review { changes, mut work, held_for_runs, tried_with_tests }) = reviewing.await else {
                 return;
             };
-            reviewer = returned;
 
             let pause = (started.elapsed() * PAUSE_FACTOR).clamp(REVIEW_INTERVAL, LONGEST_INTERVAL);
             *self.inner.tried_with_tests.lock() = tried_with_tests;

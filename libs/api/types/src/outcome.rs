@@ -32,6 +32,8 @@ pub enum Outcome {
     Lost,
     /// Tests were skipped that used to pass. Only a [`Setback`] has this outcome.
     Skipped,
+    /// Runs were cancelled or killed far beyond their usual time. Only a [`Setback`] has this outcome.
+    Cancelled,
     /// An outcome that a later release has added.
     #[default]
     #[serde(other)]
@@ -51,6 +53,7 @@ impl Outcome {
             Outcome::Overdue => "overdue",
             Outcome::Lost => "lost",
             Outcome::Skipped => "skipped",
+            Outcome::Cancelled => "cancelled",
             Outcome::Other => "other",
         }
     }
@@ -101,10 +104,42 @@ pub struct Setback {
     pub evidence: String,
     /// False while a commit or one user's environment may be to blame, or while runs are only slower.
     pub is_fault: bool,
+    /// Whose work suffers, whoever is to blame. Releases up to 0.4.0 don't say.
+    pub harm: Harm,
     /// How many of `recent_runs` it has turned red, left without a verdict, or made skip tests.
     pub spoiled_runs: u32,
     /// How many runs have ended since it began, counting at most the last 10.
     pub recent_runs: u32,
+}
+
+/// How far the harm of a setback reaches.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Harm {
+    /// Runs are only slower, or the harm is confined to one side branch or to one person's runs outside CI.
+    #[default]
+    Limited,
+    /// CI or several people have got no verdict for three runs in a row.
+    Blocking,
+    /// Any other harm. A value that a later release has added is read as this one.
+    #[serde(other)]
+    Shared,
+}
+
+/// A project whose main branch stays red, or half of whose recent runs fail with one error.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RedProject {
+    /// The project's name, in one line of at most 80 characters.
+    pub project: String,
+    /// The main branch that stays red, if one does.
+    pub branch: Option<String>,
+    /// The first of the red commits, if the runs name their commits.
+    pub first_red_commit: Option<String>,
+    /// Which runs are red, with their commonest error, for people to read.
+    pub evidence: String,
 }
 
 /// The kind of place that has a setback.

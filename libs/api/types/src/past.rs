@@ -87,7 +87,7 @@ pub struct WorkTrends {
     pub lost_capacity: Option<LostCapacity>,
     /// How many of the lost workers were replaced by workers with other ids.
     pub replaced_workers: u64,
-    /// Set while most tasks fail, although most of the earlier tasks passed.
+    /// Set while most shell tasks fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failing_tasks: Option<FailingTasks>,
     /// The runs that get no worker while other runs do, the longest wait first. At most 20 are listed.
@@ -96,6 +96,13 @@ pub struct WorkTrends {
     /// Where test runs go wrong, the worst first. At most 8 places are listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub setbacks: Vec<crate::outcome::Setback>,
+    /// The projects whose runs stay red. At most 8 are listed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub red_projects: Vec<crate::outcome::RedProject>,
+    /// Whether busy workers have finished nothing for far longer than any task has lately taken, and the waiting work is
+    /// not just one person's or one side branch's. Only the leader says so.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stall_overdue: bool,
 }
 
 /// A worker whose process keeps ending without a clean shutdown.
@@ -147,6 +154,8 @@ pub struct FailingTasks {
     pub passed_before_percent: u32,
     /// The error that at least half of the failures share, with credentials removed. Null if there is no such error.
     pub common_error: Option<String>,
+    /// `shared` once the tasks keep failing with that error, unless they are all one person's or one side branch's.
+    pub harm: crate::outcome::Harm,
 }
 
 /// A run whose tasks have waited for a long time, while other tasks were started.

@@ -156,6 +156,9 @@ pub struct NodeFacts {
     /// Set while tasks wait for workers that were stopped in good order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped_workers: Option<StoppedWorkers>,
+    /// The lost workers that could run waiting tasks which no other worker can. At most 20 are listed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missed_workers: Vec<String>,
     /// How many of the pending and the assigned tasks only prepare a worker for a run, or clean up after one. They don't
     /// count as waiting work.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

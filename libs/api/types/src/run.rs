@@ -18,6 +18,22 @@ pub const DEFAULT_GRACE_SECONDS: f64 = 60.0;
 
 /// The label of a run that names the git branch of its project.
 pub const BRANCH_LABEL: &str = "branch";
+/// The label of a run that says whether its branch is one of the project's main branches: [`MAIN_ROLE`] or [`SIDE_ROLE`].
+pub const BRANCH_ROLE_LABEL: &str = "branch_role";
+/// The role of the remote's default branch, and of those that the project's settings name.
+pub const MAIN_ROLE: &str = "main";
+/// The role of any other branch, of a pull request, and of a merge queue's candidate.
+pub const SIDE_ROLE: &str = "side";
+/// The main branches of a project whose settings name none. `*` stands for the rest of a name.
+pub const MAIN_BRANCHES: [&str; 3] = ["main", "master", "release*"];
+/// The label of a run that says what has started it: [`BY_CI`] or [`BY_PERSON`]. It is absent if the client can't tell.
+pub const STARTER_LABEL: &str = "starter";
+/// The starter of a run in a CI job, or with a service's token.
+pub const BY_CI: &str = "ci";
+/// The starter of a person's own run.
+pub const BY_PERSON: &str = "person";
+/// The label of a run that its client cancels after this many failed tests, as with pytest's `-x`.
+pub const MAX_FAILURES_LABEL: &str = "max_failures";
 /// The label of a run whose project has uncommitted changes. Its value names the files, as in `cart.py and 2 more`.
 pub const UNCOMMITTED_LABEL: &str = "uncommitted";
 /// The label of a run that says how many seconds it took to get its files to the workers.
@@ -65,6 +81,20 @@ pub struct NewRun {
     /// this field, the run needs no such calls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_seconds: Option<f64>,
+}
+
+/// The part of a [`NewRun`] that says where the run comes from. A client adds it to the tasks that get the workers ready,
+/// so that the cluster also knows whose run it was if the run never starts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RunDescription {
+    /// See [`NewRun::project`].
+    pub project: Option<String>,
+    /// See [`NewRun::started_by`].
+    pub started_by: Option<String>,
+    /// The labels about the run's branch and its starter.
+    pub labels: BTreeMap<String, String>,
 }
 
 /// A place from which a runner could not collect tests.

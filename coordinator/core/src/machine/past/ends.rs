@@ -3,10 +3,10 @@
 //! Only references are kept here. Errors and results are looked up later, and read outside the machine's lock.
 
 use crate::command::{RunSpec, TestTally, WorkerSpec};
+use crate::machine::survey::TaskKind;
 use crate::machine::{Demand, Machine, Spec, WorkerStatus};
-use crate::outcomes::{Attempt, RunProgress, SampledTask};
+use crate::outcomes::{Attempt, SampledTask};
 use api::outcome::Outcome;
-use api::run::{RunResult, RunState};
 use api::task::{AttemptOutcome, TaskState};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,8 +15,6 @@ use std::sync::Arc;
 const MAX_ENDS: usize = 2_048;
 /// A worker that asks for work picks up a task well within this time.
 const PICK_UP_MS: u64 = 1_500;
-/// How many of the newest tasks in each state are searched for those of a run that has not started.
-const SEARCHED_TASKS: usize = 1_000;
 
 #[derive(Debug)]
 struct End {
@@ -56,6 +54,7 @@ pub struct EndedAttempt {
     pub error: Option<Arc<str>>,
     /// The worker's JSON. Only the last attempt of a task has any.
     pub result: Option<Arc<str>>,
+    kind: TaskKind,
     took_ms: u64,
     ended_ms: u64,
     has_task_failed: bool,
@@ -64,30 +63,24 @@ pub struct EndedAttempt {
 impl EndedAttempt {
     /// The attempt as far as it is known without the task's config and result. Its error may still hold secrets.
     pub fn to_attempt(&self) -> Attempt {
-        let has_result = match self.outcome {
-            Outcome::Passed | Outcome::Failed | Outcome::Overdue => true,
-            // Until the task has failed, another worker may still start it.
-            Outcome::NotStarted => self.has_task_failed,
-            _ => false,
-        };
-
         let error = self.error.as_deref().map(str::to_owned);
 
-        // A task for a chosen worker, such as the rerun of a failed test, would bias the pass rate.
-        let sample = if has_result && !self.task.demand.names_workers() {
-            Some(SampledTask {
-                seq: self.task.seq,
-                demand: Arc::clone(&self.task.demand),
-                ending: error.clone(),
-            })
-        } else {
-            None
-        };
+        // A task for a chosen worker, such as the rerun of a failed test, is no fair sample.
+        let sample = (!self.task.demand.names_workers()).then(|| SampledTask {
+            id: Arc::clone(&self.task.id),
+            seq: self.task.seq,
+            demand: Arc::clone(&self.task.demand),
+            kind: self.kind,
+            run: self.run.clone(),
+            ending: error.clone(),
+            has_failed: self.has_task_failed,
+        });
 
         Attempt {
             worker: Arc::clone(&self.worker),
             outcome: self.outcome,
             error,
+            submitted_ms: self.task.created_log_ms,
             took_ms: self.took_ms,
             ended_ms: self.ended_ms,
             sample,
@@ -117,6 +110,14 @@ impl Machine {
         present.map(|worker| worker.id().to_owned()).collect()
     }
 
+    /// Whether this worker is lost, stopped or forgotten. Without an id, whether any worker is, or none is registered.
+    pub fn misses_worker(&self, worker_id: Option<&str>) -> bool {
+        match worker_id {
+            Some(id) => self.workers.get(id).is_none_or(|worker| worker.standing.is_gone()),
+            None => self.workers.is_empty() || self.workers.values().any(|worker| worker.standing.is_gone()),
+        }
+    }
+
     /// Counts the active and held workers that would take a task with one of these demands.
     pub fn count_workers_for(&self, demands: &BTreeSet<&Demand>) -> usize {
         let pool = self.workers.values().filter(|worker| {
@@ -124,28 +125,6 @@ impl Machine {
                 && demands.iter().any(|demand| worker.spec.would_take(demand))
         });
         pool.count()
-    }
-
-    pub fn progress_of_run(&self, run_id: &str) -> RunProgress {
-        let Some(run) = self.run_of_id(run_id).and_then(|number| self.run(number)) else {
-            // A client asks the workers to get ready before it starts its run. Only their ids tie those tasks to it.
-            let open_states = [TaskState::Pending, TaskState::Assigned, TaskState::Running].into_iter();
-            let mut open =
-                open_states.flat_map(|state| self.tasks.in_state(state).iter().rev().take(SEARCHED_TASKS));
-            let is_asking =
-                open.any(|seq| self.tasks.get(*seq).is_some_and(|task| task.spec.id.starts_with(run_id)));
-            return if is_asking { RunProgress::Open } else { RunProgress::NotStarted };
-        };
-        if run.state == RunState::Running {
-            return RunProgress::Open;
-        }
-
-        match run.record(false).result() {
-            Some(RunResult::Passed) => RunProgress::Passed,
-            Some(RunResult::Failed) => RunProgress::Failed,
-            Some(_) => RunProgress::Incomplete,
-            None => RunProgress::Cancelled,
-        }
     }
 
     fn look_up(&self, end: &End) -> Option<EndedAttempt> {
@@ -159,6 +138,7 @@ impl Machine {
             outcome: end.outcome,
             error: attempt.and_then(|attempt| attempt.error.clone()),
             result: if task.attempt == end.attempt { task.result.clone() } else { None },
+            kind: self.kind_of(&task.spec),
             took_ms: end.took_ms,
             ended_ms: end.ended_ms,
             has_task_failed: task.state == TaskState::Failed && task.attempt == end.attempt,
@@ -195,7 +175,8 @@ impl Machine {
         self.past.ends.push(End { seq, attempt: attempt.attempt, worker, outcome, took_ms, ended_ms });
     }
 
-    /// Records a cancelled task as unanswered, if it has waited for one particular worker while that worker was idle.
+    /// Records a cancelled task that has waited for one particular worker. If that worker was idle, the task is
+    /// unanswered. Otherwise it says nothing about the worker, but may be all that shows of a run that never got a slot.
     pub(in crate::machine) fn remember_if_unanswered(&mut self, seq: u64, state: TaskState, ended_ms: u64) {
         if state != TaskState::Cancelled || self.maintenance {
             return;
@@ -206,18 +187,13 @@ impl Machine {
 
         let idle_since_ms =
             task.spec.created_log_ms.max(worker.form.last_ended_ms).max(worker.changed_log_ms);
-        let took_ms = ended_ms.saturating_sub(idle_since_ms);
+        let idle_ms = ended_ms.saturating_sub(idle_since_ms);
         let is_idle = worker.standing == WorkerStatus::Active && worker.running() == 0;
-        if is_idle && took_ms >= PICK_UP_MS && worker.spec.would_take(&task.spec.demand) {
-            let worker = Arc::clone(&worker.spec);
-            self.past.ends.push(End {
-                seq,
-                attempt: 0,
-                worker,
-                outcome: Outcome::Unanswered,
-                took_ms,
-                ended_ms,
-            });
-        }
+        let is_unanswered = is_idle && idle_ms >= PICK_UP_MS && worker.spec.would_take(&task.spec.demand);
+
+        let outcome = if is_unanswered { Outcome::Unanswered } else { Outcome::Other };
+        let took_ms = if is_unanswered { idle_ms } else { 0 };
+        let worker = Arc::clone(&worker.spec);
+        self.past.ends.push(End { seq, attempt: 0, worker, outcome, took_ms, ended_ms });
     }
 }

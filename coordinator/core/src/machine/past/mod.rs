@@ -14,6 +14,7 @@ mod crashes;
 mod ends;
 mod pools;
 mod replacements;
+mod runs;
 mod turns;
 
 pub use ends::EndedAttempt;

@@ -2,9 +2,12 @@
 
 use crate::script;
 use api::outcome::{Outcome, Setback};
-use api::run::{TestOutcome, TestResult};
-use coordinator_core::command::WorkerSpec;
-use coordinator_core::outcomes::{Attempt, Batch, Origin, Outcomes, RunProgress, RunTotals, hash_of};
+use api::run::{TESTS, TestOutcome, TestResult};
+use coordinator_core::command::{RunSpec, WorkerSpec};
+use coordinator_core::machine::Demand;
+use coordinator_core::outcomes::{
+    Attempt, Batch, Origin, Outcomes, Provenance, RunProgress, RunTotals, RunVerdict, SampledTask, hash_of,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -25,6 +28,17 @@ pub struct Team {
     pub seed: u64,
     pub pause_ms: u64,
     pub user: &'static str,
+    /// The labels of the next runs, as in `starter=ci branch=main`.
+    pub labels: String,
+    /// The commit of the next runs. Without one, each run tests a commit of its own.
+    pub commit: Option<String>,
+    /// The name of the next runs.
+    pub suite: &'static str,
+    /// How long a run takes.
+    pub run_ms: u64,
+    /// The number of tests after which the next runs are cancelled.
+    pub cancelled_after: Option<u64>,
+    pub verdicts: Vec<RunVerdict>,
     /// Whether each run tests the same files, rather than a new commit.
     pub repeats_files: bool,
     pub passes_variables_by_name: bool,
@@ -40,6 +54,8 @@ pub struct Team {
     pub totals: RunTotals,
     pub now_ms: u64,
     run: u64,
+    spec: Arc<RunSpec>,
+    attempts: u64,
 }
 
 impl Team {
@@ -60,16 +76,42 @@ impl Team {
     pub fn run(&mut self, count: u64, error_of: impl Fn(&Try) -> Option<String>) {
         for _ in 0..count {
             self.run += 1;
+            self.spec = Arc::new(self.describe_run());
+            self.now_ms += self.run_ms;
+
             let progress = self.run_once(&error_of);
+            if matches!(progress, RunProgress::Passed | RunProgress::Failed) {
+                let is_red = progress == RunProgress::Failed;
+                let spec = Arc::clone(&self.spec);
+                self.verdicts.push(RunVerdict { number: self.run, spec, is_red, ended_ms: self.now_ms });
+            }
 
             self.now_ms += self.pause_ms;
             let ended = self.outcomes.settle(self.now_ms, |_| progress);
             self.totals.with_verdict += ended.with_verdict;
             self.totals.without_verdict += ended.without_verdict;
 
-            self.outcomes.judge(&self.workers.keys().cloned().collect(), self.now_ms);
+            self.judge();
             let faults = self.setbacks().into_iter().filter(|setback| setback.is_fault);
             self.ever_at_fault.extend(faults.map(|fault| format!("{:?} {}", fault.names, fault.evidence)));
+        }
+    }
+
+    pub fn judge(&mut self) {
+        self.outcomes.judge(&self.workers.keys().cloned().collect(), &self.verdicts, self.now_ms);
+    }
+
+    fn describe_run(&self) -> RunSpec {
+        let labels = self.labels.split_whitespace().filter_map(|pair| pair.split_once('='));
+        let own_commit = || format!("commit-{}", if self.repeats_files { 0 } else { self.run });
+        RunSpec {
+            run_id: self.run.to_string(),
+            name: self.suite.into(),
+            project: Some("shop".into()),
+            commit: Some(self.commit.clone().unwrap_or_else(own_commit)),
+            started_by: Some(self.user.into()),
+            labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+            ..RunSpec::default()
         }
     }
 
@@ -90,6 +132,10 @@ impl Team {
 
         let mut progress = RunProgress::Passed;
         for test in 0..self.tests {
+            if self.cancelled_after == Some(test) {
+                return RunProgress::Cancelled { given_up_ms: self.now_ms };
+            }
+
             // Three tests share a batch.
             let draw = hash_of((self.seed, self.run, test / 3)) as usize;
             let first = draw % ready.len();
@@ -131,6 +177,9 @@ impl Team {
             folder: format!("/home/{}/shop", self.user),
             project: Some("shop".into()),
             user: Some(self.user.into()),
+            provenance: Provenance::of_run(&self.spec),
+            commit: self.spec.commit.clone(),
+            pool: 0,
             inputs: Some(if self.repeats_files { 0 } else { self.run }),
             options: self.options,
             has_unseen_inputs: self.passes_variables_by_name,
@@ -138,13 +187,24 @@ impl Team {
             environment: hash_of(self.user),
         };
 
+        // Questions and reruns are meant for particular workers.
+        self.attempts += 1;
+        let sample = (!batch.results.is_empty() && !batch.is_rerun).then(|| SampledTask {
+            seq: self.attempts,
+            demand: Arc::new(Demand { kind: TESTS.into(), ..Demand::default() }),
+            kind: self.run,
+            run: Some(Arc::clone(&self.spec)),
+            ..SampledTask::default()
+        });
+
         self.outcomes.record(&Attempt {
+            submitted_ms: self.now_ms - self.run_ms,
             worker: Arc::clone(&self.workers[worker]),
             outcome,
             error: if outcome == Outcome::NotStarted { Some("No space left".into()) } else { None },
             took_ms: batch.results.iter().map(|result| result.seconds as u64 * 1_000).sum(),
             ended_ms: self.now_ms,
-            sample: None,
+            sample,
             batch: Some(Batch { run_id: self.run.to_string(), origin, ..batch }),
         });
     }

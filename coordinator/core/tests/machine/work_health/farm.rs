@@ -7,7 +7,7 @@ use coordinator_core::command::{Command, HoldChange, Reply, Stamp, TestTally};
 use coordinator_core::machine::Machine;
 use coordinator_core::outcomes::Outcomes;
 use coordinator_core::scheduler::{Offer, plan};
-use coordinator_core::work_health::Reviewer;
+use coordinator_core::work_health;
 use std::collections::BTreeSet;
 
 const STEP_MS: u64 = 50;
@@ -27,7 +27,6 @@ pub enum End {
 pub struct Farm {
     pub machine: Machine,
     follower: Machine,
-    reviewer: Reviewer,
     pub outcomes: Outcomes,
     tried_with_tests: BTreeSet<String>,
     attempts_seen: u64,
@@ -145,12 +144,12 @@ impl Farm {
             self.outcomes.record(&ended.to_attempt());
         }
 
-        let mut survey = self.machine.survey(self.now_ms, self.reviewer.endings_seen());
+        let mut survey = self.machine.survey(self.now_ms);
         for worker_id in self.preparing {
             survey.note_preparing(worker_id, self.now_ms);
         }
 
-        let review = self.reviewer.review(&survey, &self.outcomes, self.obstacle);
+        let review = work_health::review(&survey, &mut self.outcomes, self.obstacle);
         for change in review.changes {
             self.change(change);
         }

@@ -1,18 +1,20 @@
-//! Finds the workers that do worse than their peers on similar tasks.
+//! Finds the workers whose latest attempts went worse than their peers' on similar tasks, be they shell tasks or batches.
 //!
-//! Only tasks of the same *kind* are compared (see [`TaskKind`]). A *peer* is another worker, and a *streak* is a
-//! series of consecutive failures. A *charge* is the evidence against a worker, and leads to a *hold*, which takes the
-//! worker out of service. A held worker gets *trials*: single tasks that test it.
+//! Only tasks of the same *kind* are compared (see [`TaskKind`]). A *streak* is a series of consecutive failures, and a
+//! *charge* is the evidence against a worker.
 //!
 //! Failures alone prove nothing: a broken commit fails everywhere, and a flaky test can fail anywhere. So Fisher's
 //! exact test compares a worker's results with its peers' results for the same kinds of task in the same period. Even
 //! so, a series of broken tasks may land on the only free worker. A charge is therefore *confirmed* only if peers
 //! passed tasks from the middle of that series. Any other charge is a *suspicion*, which the trials settle.
 
-use super::records::{Charge, Record, Records, Sample, TaskKind, kind_of};
+use super::records::{Record, Records, Sample};
+use super::{Evidence, Suspect};
 use crate::machine::Survey;
-use crate::machine::survey::{Grade, SurveyedWorker};
-use crate::outcomes::Outcomes;
+use crate::machine::survey::{Grade, SurveyedWorker, TaskKind};
+use crate::outcomes::grounds;
+use crate::outcomes::hangs::Hangs;
+use crate::outcomes::recent::Recent;
 use crate::outcomes::rule::{Tally, UNUSUAL_BELOW};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +49,8 @@ type Group<'a> = [&'a Arc<str>];
 struct Comparison<'a> {
     records: &'a Records,
     survey: &'a Survey,
-    outcomes: &'a Outcomes,
+    recent: &'a Recent,
+    hangs: &'a Hangs,
     workers_with_results: OnceCell<BTreeMap<TaskKind, Vec<&'a Arc<str>>>>,
     running_tasks: OnceCell<BTreeMap<TaskKind, Vec<RunningTask<'a>>>>,
 }
@@ -63,11 +66,13 @@ fn tally(results: &[&Sample]) -> Tally {
 }
 
 /// Returns a charge for each worker that fails or hangs more than its peers, by worker id.
-pub(super) fn find(records: &Records, survey: &Survey, outcomes: &Outcomes) -> BTreeMap<Arc<str>, Charge> {
+pub(super) fn find(records: &Records, evidence: Evidence) -> BTreeMap<Arc<str>, Suspect> {
+    let Evidence { survey, runs, recent, hangs } = evidence;
     let comparison = Comparison {
         records,
         survey,
-        outcomes,
+        recent,
+        hangs,
         workers_with_results: OnceCell::new(),
         running_tasks: OnceCell::new(),
     };
@@ -97,14 +102,14 @@ pub(super) fn find(records: &Records, survey: &Survey, outcomes: &Outcomes) -> B
     charges.retain(|id, charge| {
         let fails_tests =
             charge.failures > 0 && records.get(id).is_some_and(|record| record.last_failed_in_tests);
-        !(fails_tests && outcomes.may_be_the_commit(&survey.workers[id].spec))
+        !fails_tests || grounds::allows_hold(runs, id)
     });
     charges
 }
 
 impl<'a> Comparison<'a> {
     /// Returns the first charge that one of three checks finds. The first two judge the worker's current streak.
-    fn failing_worker(&self, id: &Arc<str>, record: &Record) -> Option<Charge> {
+    fn failing_worker(&self, id: &Arc<str>, record: &Record) -> Option<Suspect> {
         if record.has_recovered() {
             return None;
         }
@@ -115,14 +120,14 @@ impl<'a> Comparison<'a> {
             .or_else(|| self.failing_some_kinds(id, record))?;
 
         let mut evidence = format!("it {}; see task {}", charge.evidence, record.last_failed_task.as_ref()?);
-        if let Some(error) = self.outcomes.last_error(id) {
+        if let Some(error) = self.recent.last_error(id) {
             evidence += &format!(". Its last error was \"{error}\"");
         }
-        Some(Charge { evidence, ..charge })
+        Some(Suspect { evidence, ..charge })
     }
 
     /// Judges a worker's results since its first failure, for the kinds of task that it has failed.
-    fn failing_some_kinds(&self, id: &Arc<str>, record: &Record) -> Option<Charge> {
+    fn failing_some_kinds(&self, id: &Arc<str>, record: &Record) -> Option<Suspect> {
         let failures = record.samples.iter().filter(|sample| sample.failed());
         let failed_kinds: BTreeSet<_> = failures.map(|sample| sample.kind).collect();
         let since_first = record.samples.iter().skip_while(|sample| !sample.failed());
@@ -132,7 +137,7 @@ impl<'a> Comparison<'a> {
 
     /// Judges the past and present workers of a host together, because each may have too few results of its own. At
     /// least two of them must have failed their last task.
-    fn failing_host(&self, host: &str, workers: &Group) -> Option<Charge> {
+    fn failing_host(&self, host: &str, workers: &Group) -> Option<Suspect> {
         let records = || workers.iter().filter_map(|id| self.records.get(*id));
         let failing_workers = records().filter(|record| record.samples.back().is_some_and(Sample::failed));
         if failing_workers.count() < 2 {
@@ -149,11 +154,11 @@ impl<'a> Comparison<'a> {
 
         let charge = self.compare_with_peers(workers, &streak)?;
         let evidence = format!("the workers on host {host} {}", charge.evidence);
-        Some(Charge { evidence, confirmed: false, ..charge })
+        Some(Suspect { evidence, is_confirmed: false, ..charge })
     }
 
     /// Compares a group's `results` with those of its peers, and returns a charge if they are clearly worse.
-    fn compare_with_peers(&self, group: &Group, results: &[&Sample]) -> Option<Charge> {
+    fn compare_with_peers(&self, group: &Group, results: &[&Sample]) -> Option<Suspect> {
         let min_failures = failures_needed(results);
         if tally(results).failed < min_failures {
             return None;
@@ -179,19 +184,20 @@ impl<'a> Comparison<'a> {
         // Reboots make a worker lose tasks too. So the failures are conclusive only if there are twice as many as a
         // suspicion needs.
         let is_conclusive = chance < CONFIRM_BELOW && own.failed >= 2 * min_failures;
-        let confirmed =
+        let is_confirmed =
             tasks_are_not_to_blame(&own_results, &peer_results) && (is_conclusive || self.is_relapse(group));
 
         let verb = failure_verb(&own_results);
         let failed = own.failed;
         let passed = peers.passed();
-        Some(Charge {
+        Some(Suspect {
             evidence: format!(
                 "{verb} {failed} of {} recent tasks, while other workers passed {passed} of {} like them",
                 own.total, peers.total
             ),
             failures: failed as u32,
-            confirmed,
+            is_confirmed,
+            ..Suspect::default()
         })
     }
 
@@ -221,7 +227,7 @@ impl<'a> Comparison<'a> {
 
     /// Catches a worker that would empty the queue before its peers finish their first task. Only the kind of task
     /// that the worker failed last is examined. `streak` has the newest failure first.
-    fn failing_at_once(&self, id: &Arc<str>, streak: &[&Sample]) -> Option<Charge> {
+    fn failing_at_once(&self, id: &Arc<str>, streak: &[&Sample]) -> Option<Suspect> {
         let kind = streak.first()?.kind;
         let mut failures: Vec<_> = streak.iter().filter(|sample| sample.kind == kind).collect();
         if failures.len() < MIN_QUICK_FAILURES {
@@ -244,19 +250,19 @@ impl<'a> Comparison<'a> {
             return None;
         }
 
-        Some(Charge {
+        Some(Suspect {
             evidence: format!(
                 "failed {} tasks at once, while tasks like them keep running on other workers",
                 failures.len()
             ),
             failures: failures.len() as u32,
-            confirmed: false,
+            ..Suspect::default()
         })
     }
 
     /// Catches a busy worker that finishes nothing while its peers quickly pass tasks of the same kind. Long tasks look
     /// the same until they end, so this is never more than a suspicion.
-    fn hanging(&self, id: &Arc<str>, worker: &SurveyedWorker) -> Option<Charge> {
+    fn hanging(&self, id: &Arc<str>, worker: &SurveyedWorker) -> Option<Suspect> {
         let oldest = worker.oldest.as_ref()?;
         let newest = worker.newest.as_ref()?;
         let quiet_ms = self.age_ms(worker.last_activity_ms()?);
@@ -267,7 +273,7 @@ impl<'a> Comparison<'a> {
             return None;
         }
 
-        let kind = kind_of(&newest.task);
+        let kind = newest.kind;
         let peer_results = self.results_of_peers(&[id], &[kind].into(), oldest.assigned_ms).concat();
         let passed = tally(&peer_results).passed();
         let slowest_ms = peer_results.iter().map(|sample| sample.took_ms()).max()?;
@@ -275,20 +281,20 @@ impl<'a> Comparison<'a> {
 
         let running = self.running_tasks().get(&kind)?;
         let can_be_long = running.iter().take(MAX_PEERS).any(|task| self.is_merely_long(task, quiet_ms / 2));
-        if !peers_are_quick || can_be_long || self.outcomes.shares_a_hang(id, self.survey.now_ms) {
+        if !peers_are_quick || can_be_long || self.hangs.is_shared(id, self.survey.now_ms) {
             return None;
         }
 
-        Some(Charge {
+        Some(Suspect {
             evidence: format!(
                 "it finished none of its {} tasks in {} s, while other workers passed {passed} like them within {} s each; see task {}",
                 worker.running,
                 quiet_ms / 1_000,
                 slowest_ms.div_ceil(1_000),
-                oldest.task.spec.id
+                oldest.task.id
             ),
             failures: 0,
-            confirmed: false,
+            ..Suspect::default()
         })
     }
 
@@ -356,7 +362,7 @@ impl<'a> Comparison<'a> {
             for (id, worker) in &self.survey.workers {
                 if let Some(oldest) = &worker.oldest {
                     let task = RunningTask { worker_id: id, assigned_ms: oldest.assigned_ms };
-                    by_kind.entry(kind_of(&oldest.task)).or_default().push(task);
+                    by_kind.entry(oldest.kind).or_default().push(task);
                 }
             }
             by_kind

@@ -3,10 +3,13 @@
 //! In this module, a worker is *released* when its hold ends. That clears its results. A *streak* is a series of
 //! consecutive failures.
 
-use crate::machine::survey::{ComparedTask, Grade, SurveyedWorker};
+use super::Suspect;
+use crate::machine::survey::{Grade, SurveyedWorker, TaskKind};
 use crate::machine::{Demand, Survey};
+use crate::outcomes::Attempt;
+use api::outcome::Outcome;
+use api::run::{TESTS, TestOutcome};
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Weak};
 
 /// Results that are kept of each worker: about 2 KB.
@@ -24,16 +27,6 @@ const PASSES_TO_RECOVER: usize = 5;
 
 /// The record of each worker, by worker id.
 pub(super) type Records = BTreeMap<Arc<str>, Record>;
-
-/// Identifies tasks whose results can be compared: those that have the same demand and belong to the same run. It is a
-/// hash of the two. A task's *demand* is what it requires of a worker.
-pub(super) type TaskKind = u64;
-
-pub(super) fn kind_of(task: &ComparedTask) -> TaskKind {
-    let mut hasher = xxhash_rust::xxh3::Xxh3::new();
-    (task.run, &task.spec.demand).hash(&mut hasher);
-    hasher.finish()
-}
 
 /// The result of one attempt on a worker.
 pub(super) struct Sample {
@@ -62,14 +55,6 @@ impl Sample {
     }
 }
 
-/// The evidence that a worker is bad. A charge that is not confirmed is a suspicion.
-#[derive(Clone)]
-pub(super) struct Charge {
-    pub(super) evidence: String,
-    pub(super) failures: u32,
-    pub(super) confirmed: bool,
-}
-
 /// The last results of one worker, and any charge against it.
 #[derive(Default)]
 pub(super) struct Record {
@@ -86,7 +71,7 @@ pub(super) struct Record {
     pub(super) released_ms: u64,
     /// How many releases followed each other within `RELAPSE_MS`, up to the last one.
     releases: u32,
-    pub(super) charge: Option<Charge>,
+    pub(super) charge: Option<Suspect>,
 }
 
 impl Record {
@@ -96,9 +81,10 @@ impl Record {
     }
 
     /// Replaces the worker's charge. A confirmed charge stays confirmed.
-    pub(super) fn accuse(&mut self, charge: Charge) {
-        let confirmed = charge.confirmed || self.charge.as_ref().is_some_and(|known| known.confirmed);
-        self.charge = Some(Charge { confirmed, ..charge });
+    pub(super) fn accuse(&mut self, charge: Suspect) {
+        let is_confirmed =
+            charge.is_confirmed || self.charge.as_ref().is_some_and(|known| known.is_confirmed);
+        self.charge = Some(Suspect { is_confirmed, ..charge });
     }
 
     /// Whether the worker's last `PASSES_TO_RECOVER` results include no failure.
@@ -131,6 +117,15 @@ impl Record {
         }
     }
 
+    /// Starts afresh after a hold that ended at `released_ms`. The attempts that have ended since then stay.
+    fn release(&mut self, released_ms: u64) {
+        self.releases = self.recent_releases(released_ms) + 1;
+        self.released_ms = released_ms;
+        self.samples.retain(|sample| sample.ended_ms >= released_ms);
+        self.forgot_failures_ms = None;
+        self.charge = None;
+    }
+
     fn drop_old_samples(&mut self, now_ms: u64) {
         let is_old = |sample: &Sample| now_ms.saturating_sub(sample.ended_ms) > MAX_AGE_MS;
         while self.samples.front().is_some_and(is_old) {
@@ -146,54 +141,56 @@ impl Record {
         let has_recovered = self.has_recovered();
         let Some(charge) = &mut self.charge else { return };
         if let Some(trials) = worker.trials {
-            charge.confirmed |= trials.is_confirmed();
-        } else if !charge.confirmed || has_recovered {
+            charge.is_confirmed |= trials.is_confirmed();
+        } else if !charge.is_confirmed || has_recovered {
             self.charge = None;
         }
     }
 }
 
-/// Adds the attempts and holds that have ended, and drops the workers, samples and charges that are outdated.
-pub(super) fn update(records: &mut Records, survey: &Survey) {
-    add_endings(records, survey);
+/// Adds a sample for the attempt, unless it says nothing about its worker.
+pub(super) fn add(records: &mut Records, attempt: &Attempt) {
+    let Some((task, grade)) = attempt.sample.as_ref().zip(grade_of(attempt)) else { return };
+    let record = records.entry(attempt.worker.worker_id.as_str().into()).or_default();
 
-    records.retain(|id, record| {
-        let Some(worker) = survey.workers.get(id) else { return false };
-        record.drop_old_samples(survey.now_ms);
-        record.carry_over_charge(worker);
-        true
+    if grade != Grade::Passed {
+        record.last_failed_task = Some(Arc::clone(&task.id));
+        record.last_failed_in_tests =
+            grade == Grade::Failed && task.run.is_some() && task.demand.kind == TESTS;
+    }
+    record.add(Sample {
+        kind: task.kind,
+        demand: Arc::downgrade(&task.demand),
+        seq: task.seq,
+        grade,
+        assigned_ms: attempt.ended_ms.saturating_sub(attempt.took_ms),
+        ended_ms: attempt.ended_ms,
     });
 }
 
-/// Adds a sample for each attempt that has ended, and starts a new record for each worker that was released.
-fn add_endings(records: &mut Records, survey: &Survey) {
-    for (ending, task) in &survey.endings {
-        let record = records.entry(Arc::clone(&ending.worker_id)).or_default();
-        if ending.grade == Grade::Released {
-            *record = Record {
-                released_ms: ending.ended_ms,
-                releases: record.recent_releases(ending.ended_ms) + 1,
-                ..Record::default()
-            };
-        }
+fn grade_of(attempt: &Attempt) -> Option<Grade> {
+    let has_passed_no_test = attempt
+        .batch
+        .as_ref()
+        .is_some_and(|batch| batch.results.iter().all(|result| result.outcome != TestOutcome::Passed));
 
-        let Some(task) = task else { continue };
-        // A task for a chosen worker, such as the rerun of a failed test, is no fair sample.
-        if task.spec.demand.names_workers() {
-            continue;
-        }
+    match attempt.outcome {
+        Outcome::Passed if !has_passed_no_test => Some(Grade::Passed),
+        Outcome::Failed | Outcome::NoResult => Some(Grade::Failed),
+        Outcome::Overdue => Some(Grade::TimedOut),
+        Outcome::Lost | Outcome::Unanswered => Some(Grade::Lost),
+        _ => None,
+    }
+}
 
-        if ending.grade != Grade::Passed {
-            record.last_failed_task = Some(Arc::clone(&task.spec.id));
-            record.last_failed_in_tests = ending.grade == Grade::Failed && task.spec.is_batch_of_run();
+/// Applies the holds that have ended, and drops the samples and charges that are outdated.
+pub(super) fn update(records: &mut Records, survey: &Survey) {
+    for (id, record) in records {
+        let Some(worker) = survey.workers.get(id) else { continue };
+        if worker.form.released_ms > record.released_ms {
+            record.release(worker.form.released_ms);
         }
-        record.add(Sample {
-            kind: kind_of(task),
-            demand: Arc::downgrade(&task.spec.demand),
-            seq: ending.seq,
-            grade: ending.grade,
-            assigned_ms: ending.assigned_ms,
-            ended_ms: ending.ended_ms,
-        });
+        record.drop_old_samples(survey.now_ms);
+        record.carry_over_charge(worker);
     }
 }

@@ -1,11 +1,12 @@
-//! Finds the smallest group of workers that explains a symptom, by comparing groups with their peers.
+//! Finds the smallest group of workers that explains a symptom of test runs, by comparing groups with their peers.
 
 use super::Suspect;
-use super::grounds::{self, Ground, pool_labels, process_of, version_of};
-use super::rule::{MANY_TESTS, MIN_RUNS, Tally, episode};
-use super::symptoms::{self, Occasion, Symptom, quote_error, runs_of, tally};
 use crate::command::WorkerSpec;
-use api::outcome::{Outcome, Scope, Setback};
+use crate::outcomes::grounds::{self, Ground, pool_labels, process_of, version_of};
+use crate::outcomes::provenance::{is_private, runs_with_shared_failures};
+use crate::outcomes::rule::{MANY_TESTS, MIN_RUNS, Tally, episode};
+use crate::outcomes::symptoms::{self, Occasion, Symptom, quote_error, runs_of, tally};
+use api::outcome::{Harm, Outcome, Scope, Setback};
 use api::work::MAX_NAMED_WORKERS;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -263,11 +264,9 @@ fn conclude(
     let has_same_members = |earlier: &&Finding| members.keys().all(|id| earlier.members.contains(*id));
     let earlier_ground = earlier.filter(has_same_members).and_then(|earlier| earlier.ground);
     let is_broken_from_start = comparison.is_broken_from_start(symptom);
-    let ground = if is_broken_from_start && grounds::is_singled_out(&bad, &comparison.peers, symptom.runs) {
-        Some(Ground::SingledOut)
-    } else {
-        earlier_ground.max(grounds::find(&bad, symptom.runs))
-    };
+    let singled_out =
+        grounds::is_singled_out(&bad, &comparison.peers, symptom.runs).then_some(Ground::SingledOut);
+    let ground = earlier_ground.max(grounds::find(&bad, symptom.runs)).or(singled_out);
     let may_be_coincidence = earlier.is_some_and(|earlier| earlier.may_be_coincidence)
         || grounds::may_be_coincidence(&bad, &comparison.peers, symptom.runs);
 
@@ -282,26 +281,20 @@ fn conclude(
 
     let mut setback = symptoms::setback(Scope::Workers, outcome, &bad, symptom.runs);
     setback.is_fault = is_fault;
+    setback.harm = harm_of(symptom, &bad);
     setback.names = members.keys().take(MAX_NAMED_WORKERS).map(|id| (*id).to_owned()).collect();
     setback.evidence = describe(outcome, &comparison.own, comparison, ground);
     if members.len() > MAX_NAMED_WORKERS {
         setback.evidence.insert_str(0, &format!("({} in all) ", members.len()));
     }
 
-    let may_be_a_variable = bad.iter().all(|occasion| occasion.run.origin.has_unseen_inputs)
-        && !grounds::has_equal_that_does_well(bad[0], &comparison.peers);
     let why_not_held = match outcome {
         // Such a worker spoils no verdict, and each run's question shows at no cost whether it has recovered.
         Outcome::NotStarted | Outcome::Declined => Some("each run asks it first, and leaves it out"),
         Outcome::Skipped => Some("a commit could have asked for the skips"),
         Outcome::Unanswered => None,
-        _ if ground == Some(Ground::WorkersChanged) && may_be_coincidence => {
-            Some("its whole pool fails, which a commit could cause too")
-        }
-        _ if ground == Some(Ground::SameFiles) && may_be_a_variable => {
-            Some("its whole pool fails, which the value of a passed variable could cause too")
-        }
-        _ => None,
+        _ => ground
+            .and_then(|ground| grounds::remaining_doubt(ground, may_be_coincidence, &bad, &comparison.peers)),
     };
 
     let mut suspects = BTreeMap::new();
@@ -311,11 +304,12 @@ fn conclude(
                 episode.iter().filter(|occasion| occasion.is_bad).map(|it| it.part.last_bad_ms);
             let suspect = Suspect {
                 why_not_held,
-                outcome,
                 is_confirmed: why_not_held.is_none() || outcome == Outcome::NotStarted,
                 evidence: format!("it {}", describe(outcome, episode, comparison, ground)),
                 failures: tally(episode).failed as u32,
-                last_failure_ms: failure_times.max().unwrap_or_default(),
+                spoiled_run_ms: failure_times.max(),
+                // A batch would only be lost on a worker that picks up no tasks.
+                is_tried_with_tests: outcome != Outcome::Unanswered,
             };
             suspects.insert((*worker_id).to_owned(), suspect);
         }
@@ -328,6 +322,20 @@ fn conclude(
         may_be_coincidence,
         is_provisional: is_broken_from_start && runs_of(&bad).len() < MIN_RUNS,
     })
+}
+
+/// Workers that have been of no use in three runs are shared harm, whoever is to blame.
+fn harm_of(symptom: &Symptom, bad: &[&Occasion]) -> Harm {
+    let spoiled = if symptom.outcome == Outcome::Failed {
+        let failures = bad.iter().flat_map(|it| it.failures.iter().map(|failure| (it.index, *failure)));
+        runs_with_shared_failures(failures, |index| &symptom.runs[index])
+    } else {
+        // A worker that skips tests or is slow is still of use, as long as it gives results.
+        bad.iter().filter(|occasion| !occasion.part.has_results).map(|occasion| occasion.index).collect()
+    };
+
+    let is_shared = !is_private(spoiled.iter().map(|index| &symptom.runs[*index].origin.provenance));
+    if is_shared && spoiled.len() >= MIN_RUNS { Harm::Shared } else { Harm::Limited }
 }
 
 /// Words the `occasions` of one or more workers, as a text that follows their names.
