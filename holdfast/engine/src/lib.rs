@@ -4,6 +4,7 @@
 pub mod differences;
 pub mod files;
 pub mod project;
+mod provenance;
 pub mod returned_files;
 pub mod run_record;
 pub mod submit;

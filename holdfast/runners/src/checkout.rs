@@ -93,9 +93,24 @@ fn checkout_with_changes(cwd: &Path, changes: &[String]) -> Option<Checkout> {
     Some(Checkout { commit: commit.to_owned(), changes, place: folder_identity(git_folder)? })
 }
 
-/// The branch that is checked out; none if HEAD is detached.
-pub fn branch(cwd: &Path) -> Option<String> {
-    git(cwd, &["symbolic-ref", "--quiet", "--short", "HEAD"]).map(|name| name.trim_end().to_owned())
+/// What git knows of a project's branches.
+#[derive(Debug, Clone, Default)]
+pub struct Branches {
+    /// `None` if HEAD is detached.
+    pub checked_out: Option<String>,
+    /// The default branch of the remote `origin`.
+    pub default_of_remote: Option<String>,
+}
+
+pub fn branches(cwd: &Path) -> Branches {
+    let target_of = |reference: &str, prefix: &str| {
+        let target = git(cwd, &["symbolic-ref", "--quiet", reference])?;
+        target.trim_end().strip_prefix(prefix).map(str::to_owned)
+    };
+    Branches {
+        checked_out: target_of("HEAD", "refs/heads/"),
+        default_of_remote: target_of("refs/remotes/origin/HEAD", "refs/remotes/origin/"),
+    }
 }
 
 /// The files that are edited, deleted or not yet known to git, as absolute paths. A new folder is one entry.

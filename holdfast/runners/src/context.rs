@@ -51,6 +51,9 @@ pub struct BatchContext {
     pub environment: Environment,
     /// The part of the task's time limit that is meant for fetching files, and that the tests don't get.
     pub preparing_seconds: f64,
+    /// In a batch without tests, where its run comes from. Only the nodes read it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run: Option<api::run::RunDescription>,
 }
 
 /// A test's entries in [`crate::Listing::identities`] and [`crate::Listing::groups`]. In JSON, they are a pair.

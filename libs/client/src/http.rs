@@ -413,6 +413,11 @@ impl Access {
         self.claims()?["worker_id"].as_str().map(str::to_owned)
     }
 
+    /// Whether the current token is a service's, rather than a person's login. Its signature is not checked.
+    pub fn has_service_token(&self) -> bool {
+        self.token().is_some() && self.claims().is_none_or(|claims| claims["login"].is_null())
+    }
+
     /// Decodes the token's payload, which is the second of the three parts of a JWT.
     fn claims(&self) -> Option<serde_json::Value> {
         use base64::Engine;

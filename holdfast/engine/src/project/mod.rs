@@ -31,6 +31,8 @@ pub struct Settings {
     pub labels: Vec<(String, String)>,
     pub bring_back: Vec<String>,
     pub strict: bool,
+    /// Patterns for the branches that should always be green, besides the remote's default.
+    pub main_branches: Option<Vec<String>>,
     /// The exclusions of the settings in the folders above. They still apply, because the whole project is sent.
     pub excluded_above: Vec<ProjectPatterns>,
 }

@@ -9,7 +9,7 @@ use trees::GitPatterns;
 pub(super) const PYPROJECT_TABLE: &str = "tool.holdfast";
 
 /// Each key, with an example of its value.
-const KEYS: [(&str, &str); 10] = [
+const KEYS: [(&str, &str); 11] = [
     ("runner", r#""pytest""#),
     ("arguments", r#"["tests", "-m", "not slow"]"#),
     ("include", r#"["*.mo"]"#),
@@ -20,6 +20,7 @@ const KEYS: [(&str, &str); 10] = [
     ("labels", r#"{ pool = "gpu" }"#),
     ("bring-back", r#"["coverage/"]"#),
     ("strict", "true"),
+    ("main-branches", r#"["main", "stable/*"]"#),
 ];
 /// Keys with which people may try to name a cluster or its credentials.
 const CLUSTER_KEYS: [&str; 7] =
@@ -96,6 +97,7 @@ pub(super) fn settings(text: &str, format: Format) -> Result<Option<Settings>, M
             "labels" => settings.labels = entry.labels()?,
             "bring-back" => settings.bring_back = entry.list(check_pattern)?,
             "strict" => settings.strict = value.get_ref().as_bool().ok_or_else(|| entry.wrong_type(value))?,
+            "main-branches" => settings.main_branches = Some(entry.list(check_branch_pattern)?),
             unknown => return Err(Mistake::at(text, key.span().start, explain_unknown_key(unknown))),
         }
     }
@@ -235,6 +237,15 @@ fn check_sent_pattern(pattern: &str) -> Result<(), String> {
 }
 
 /// Refuses the patterns that git would accept, but that can't match what their author meant.
+fn check_branch_pattern(pattern: &str) -> Result<(), String> {
+    if pattern.is_empty() || pattern.contains(char::is_whitespace) || glob::Pattern::new(pattern).is_err() {
+        return Err(format!(
+            "{pattern:?} matches no branch; write a name, or a pattern such as \"release/*\""
+        ));
+    }
+    Ok(())
+}
+
 fn check_pattern(pattern: &str) -> Result<(), String> {
     let has_windows_separator =
         pattern.split('\\').skip(1).any(|rest| rest.starts_with(char::is_alphanumeric));
@@ -314,6 +325,7 @@ mod tests {
             ("runner = 'pytest -x'", 1, "arguments = "),
             ("arguments = ['-x']", 1, "runner = "),
             ("strict = 'yes'", 1, "strict = true"),
+            ("main-branches = ['main, next']", 1, "matches no branch"),
             ("env = ['$URL']", 1, "DATABASE_URL"),
             ("[labels]\npool = 'a'\nstrict = true", 3, "move it above"),
         ] {

@@ -356,10 +356,14 @@ impl SubmitCommand {
         run: &mut Run<'_>,
         run_id: &str,
     ) -> Result<SendOutcome, SendError> {
+        // Shell commands need no checkout, so only a CI server names their branch. Nor do they need valid settings.
+        let settings = std::env::current_dir().ok().and_then(|cwd| Settings::find(&cwd).ok());
+        let main_branches = settings.and_then(|settings| settings.main_branches);
         let new_run = NewRun {
             run_id: run_id.to_owned(),
             name: self.run_name(&run.tasks),
             started_by: started_by(),
+            labels: crate::provenance::labels(client, &Default::default(), main_branches.as_deref()),
             ..NewRun::default()
         };
         let give_up = Duration::from_secs(self.give_up_seconds);

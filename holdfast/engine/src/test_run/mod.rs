@@ -620,7 +620,7 @@ impl TestCommand {
                 if prepares_while_listing {
                     files.add_environment(&request).await?;
                     run.read_files(files, supply).await?;
-                    run.note_checkout(&git.clone().await);
+                    run.note_checkout(&project, &git.clone().await);
                     run.ask_workers(files, supply).await;
                 }
                 Ok::<(), CliError>(())
@@ -657,7 +657,7 @@ impl TestCommand {
         let has_new_files = run.read_files(files, supply).await?;
         let git = git.await;
         lead_in.lap(Part::Sending);
-        run.note_checkout(&git);
+        run.note_checkout(&project, &git);
         if has_new_files {
             run.ask_workers(files, supply).await;
         }
@@ -694,7 +694,7 @@ impl TestCommand {
         let patience = wait_for_leader(client).await;
         lead_in.lap_of_request();
 
-        let labels = run_labels(files, &git, slowest_preparation);
+        let labels = run_labels(run, files, &git, &listing, slowest_preparation);
         Ok(RunSetup {
             listing,
             start_seconds,
@@ -752,7 +752,11 @@ impl TestCommand {
             run_id: run.run_id.clone(),
             name: self.name.clone().unwrap_or_else(|| self.default_name()),
             project: Some(setup.project.clone()),
-            commit: run.checkout.as_ref().map(|checkout| checkout.commit.clone()),
+            commit: run
+                .checkout
+                .as_ref()
+                .map(|checkout| checkout.commit.clone())
+                .or_else(crate::provenance::commit_of_ci_job),
             started_by: started_by(),
             labels: setup.labels.clone(),
             tests: setup.listing.tests.len() as u32,
@@ -794,13 +798,21 @@ async fn wait_for_leader(client: &client::Client) -> Duration {
     run::GIVE_UP.saturating_sub(began.elapsed())
 }
 
-/// Returns the labels of the run's record: the version of the project, and how long it took to prepare the files.
+/// Returns the labels of the run's record: where the run comes from, what it tests, and how long its files took.
 fn run_labels(
+    run: &Run<'_>,
     files: &SuiteFiles<'_>,
     git: &GitState,
+    listing: &Listing,
     slowest_preparation: Duration,
 ) -> BTreeMap<String, String> {
-    let mut labels = files.labels(git);
+    let mut labels = run.description.labels.clone();
+    if let Some(uncommitted) = files.describe_uncommitted(git) {
+        labels.insert(api::run::UNCOMMITTED_LABEL.to_owned(), uncommitted);
+    }
+    if listing.max_failures > 0 {
+        labels.insert(api::run::MAX_FAILURES_LABEL.to_owned(), listing.max_failures.to_string());
+    }
 
     // The client has read the files, and the workers have then prepared them.
     let preparing = files.read_in + slowest_preparation;

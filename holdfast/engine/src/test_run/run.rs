@@ -37,7 +37,7 @@ use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
 use crate::submit::waiting::{PATIENCE, WorkerNeeds};
 use crate::submit::watch::Watch;
-use api::run::{AFTER_BAD_WORKER, Checkout, TESTS, TestBatch};
+use api::run::{AFTER_BAD_WORKER, Checkout, RunDescription, TESTS, TestBatch};
 use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskStanding};
 use api::worker::{ID_LABEL, ONLY_LABEL};
 use batch_queue::BatchQueue;
@@ -93,6 +93,8 @@ pub struct Run<'a> {
     pub cwd: String,
     /// The git checkout that `cwd` is in, if there is one.
     pub checkout: Option<Checkout>,
+    /// Where the run comes from. It is empty until the checkout is noted.
+    pub description: RunDescription,
     /// The part of the context that is the same for all batches.
     pub context: BatchContext,
     /// The name and value of the variable that describes the run's files to the workers.
@@ -171,6 +173,7 @@ impl<'a> Run<'a> {
             program,
             cwd,
             checkout: None,
+            description: RunDescription::default(),
             context: BatchContext {
                 linger_seconds,
                 bring_back: Some(command.bring_back.clone()),
@@ -198,7 +201,12 @@ impl<'a> Run<'a> {
 
     /// Notes the state of the git checkout. The run's record names its commit. Workers of earlier releases also need it,
     /// because that is their only way to compare their files with the client's.
-    pub fn note_checkout(&mut self, git: &GitState) {
+    pub fn note_checkout(&mut self, project: &str, git: &GitState) {
+        let main_branches = self.command.settings.main_branches.as_deref();
+        self.description.project = Some(project.to_owned());
+        self.description.started_by = crate::run_record::started_by();
+        self.description.labels = crate::provenance::labels(self.client, &git.branches, main_branches);
+
         self.checkout.clone_from(&git.checkout);
         self.context.fingerprints.clone_from(&git.fingerprints);
     }
@@ -584,6 +592,7 @@ impl<'a> Run<'a> {
         if is_errand {
             context.slots.clear();
             context.from_controller.clear();
+            context.run = Some(self.description.clone());
         } else if self.command.runner == Runner::Pytest {
             let identity_and_group = |listed: &ListedTest| {
                 let identity = listing.identities.get(&listed.test).cloned().unwrap_or_default();

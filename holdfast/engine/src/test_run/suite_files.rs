@@ -7,7 +7,7 @@ use super::TestCommand;
 use crate::files::{self, Sources, Withheld};
 use crate::submit::screen::Screen;
 use api::name::one_line;
-use api::run::{BRANCH_LABEL, Checkout, UNCOMMITTED_LABEL};
+use api::run::Checkout;
 use cli_base::{CliError, print};
 use client::Client;
 use futures_util::FutureExt;
@@ -58,7 +58,7 @@ pub struct GitState {
     pub checkout: Option<Checkout>,
     /// Fingerprints of the checkout's files, which workers of earlier releases compare with their own.
     pub fingerprints: Option<BTreeMap<String, String>>,
-    branch: Option<String>,
+    pub branches: checkout::Branches,
     uncommitted: Vec<PathBuf>,
 }
 
@@ -193,20 +193,8 @@ impl<'a> SuiteFiles<'a> {
         Some(format!("Your files were not sent, because {}", print::visible(&why.to_string())))
     }
 
-    /// Returns the labels that say which version of the project a run tests.
-    pub fn labels(&self, git: &GitState) -> BTreeMap<String, String> {
-        let mut labels = BTreeMap::new();
-        if let Some(branch) = &git.branch {
-            labels.insert(BRANCH_LABEL.to_owned(), one_line(branch, MAX_LABEL_CHARS));
-        }
-        if let Some(text) = self.describe_uncommitted(git) {
-            labels.insert(UNCOMMITTED_LABEL.to_owned(), text);
-        }
-        labels
-    }
-
     /// Names the first uncommitted file that is tested, and counts the others. Returns `None` if there are none.
-    fn describe_uncommitted(&self, git: &GitState) -> Option<String> {
+    pub fn describe_uncommitted(&self, git: &GitState) -> Option<String> {
         // A file that is not in the snapshot, such as the run's own report, does not change what is tested.
         let is_tested = |path: &&PathBuf| {
             let is_deleted = path.symlink_metadata().is_err();
@@ -231,7 +219,7 @@ impl GitState {
             let (checkout, fingerprints) = checkout::with_fingerprints(&cwd);
             let mut state = GitState { checkout, fingerprints, ..GitState::default() };
             if project.join(".git").exists() {
-                state.branch = checkout::branch(&project);
+                state.branches = checkout::branches(&project);
                 state.uncommitted = checkout::uncommitted(&project);
             }
             state
