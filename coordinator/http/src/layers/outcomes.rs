@@ -18,6 +18,8 @@ use coordinator_config::access::token::Credential;
 use coordinator_services::callers::{KnownCaller, Refusal, RefusalKind};
 use std::net::IpAddr;
 
+const HEARTBEAT_ROUTE: &str = "/api/workers/{id}/heartbeat";
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     /// A call that this kind of program makes all the time.
@@ -34,7 +36,7 @@ impl Purpose {
         }
 
         match route {
-            "/api/workers/register" | "/api/workers/{id}/heartbeat" | "/api/workers/{id}/lease" => {
+            "/api/workers/register" | HEARTBEAT_ROUTE | "/api/workers/{id}/lease" => {
                 Some(Purpose::Routine(Program::Worker))
             }
             "/api/admin/check_in" => Some(Purpose::Routine(Program::Daemon)),
@@ -53,6 +55,8 @@ impl Purpose {
 pub(crate) struct Call {
     purpose: Purpose,
     host: Option<IpAddr>,
+    /// The worker that sends a heartbeat.
+    worker_id: Option<String>,
     authorization: Option<HeaderValue>,
 }
 
@@ -63,7 +67,10 @@ impl Call {
             return None;
         }
 
+        let id_in_path = request.uri().path().split('/').nth(3).filter(|_| route == HEARTBEAT_ROUTE);
         Some(Call {
+            worker_id: id_in_path
+                .map(|id| String::from_utf8_lossy(&program::percent_decode(id)).into_owned()),
             purpose: Purpose::of(request, route)?,
             host: forward::client_address(request),
             authorization: request.headers().get(header::AUTHORIZATION).cloned(),
@@ -89,6 +96,9 @@ impl Call {
             && let Some(host) = self.host
         {
             app.callers.program_accepted(program, host);
+            if let Some(worker_id) = &self.worker_id {
+                app.callers.worker_called(host, worker_id);
+            }
         }
 
         // An accepted preparation proves nothing, since a token with the wrong role gets that far.

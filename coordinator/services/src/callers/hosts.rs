@@ -14,6 +14,8 @@ const MAX_HOSTS: usize = 16_384;
 pub(super) struct Hosts {
     /// The value of `calls` at each address's last call.
     last_calls: BTreeMap<(Program, IpAddr), u64>,
+    /// The worker that has called last from each of those addresses. This is not saved.
+    worker_ids: BTreeMap<IpAddr, String>,
     calls: u64,
     has_changed: bool,
 }
@@ -38,6 +40,16 @@ impl Hosts {
         self.last_calls.contains_key(&(program, host))
     }
 
+    pub(super) fn worker_at(&self, host: IpAddr) -> Option<&String> {
+        self.worker_ids.get(&host)
+    }
+
+    pub(super) fn note_worker(&mut self, host: IpAddr, worker_id: &str) {
+        if self.worker_at(host).is_none_or(|known| known != worker_id) {
+            self.worker_ids.insert(host, worker_id.to_owned());
+        }
+    }
+
     pub(super) fn note(&mut self, program: Program, host: IpAddr) {
         self.calls += 1;
         self.has_changed |= self.last_calls.insert((program, host), self.calls).is_none();
@@ -46,6 +58,7 @@ impl Hosts {
             && let Some((&longest_silent, _)) = self.last_calls.iter().min_by_key(|(_, call)| **call)
         {
             self.last_calls.remove(&longest_silent);
+            self.worker_ids.remove(&longest_silent.1);
         }
     }
 }

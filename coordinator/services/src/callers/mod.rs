@@ -77,6 +77,11 @@ impl Callers {
         }
     }
 
+    /// Notes which worker has called from an accepted address, so that it can be named if it is shut out later.
+    pub fn worker_called(&self, host: IpAddr, worker_id: &str) {
+        self.hosts.lock().note_worker(host, worker_id);
+    }
+
     pub fn accepted(&self, caller: &KnownCaller) {
         self.tally.lock().accepted(caller, self.now_ms());
     }
@@ -99,8 +104,17 @@ impl Callers {
             let leads = node.leads();
             let shut_out = self.tally.lock().review(self.now_ms(), leads);
             for case in &shut_out {
-                let trouble = wording::trouble(&case.caller);
-                trouble.recur(CONDITION_LIFE, wording::message(case), wording::remedy(case));
+                let worker_id =
+                    case.caller.worker_host().and_then(|host| self.hosts.lock().worker_at(host).cloned());
+                let is_missing = || node.machine().misses_worker(worker_id.as_deref());
+
+                // Any program on a worker's host can fail a handshake, so that counts only while the worker is missing.
+                if matches!(case.caller, KnownCaller::WorkerHost(_)) && !is_missing() {
+                    continue;
+                }
+
+                let message = wording::message(case, worker_id.as_deref().filter(|_| is_missing()));
+                wording::trouble(&case.caller).recur(CONDITION_LIFE, message, wording::remedy(case));
             }
             tokio::time::sleep(REVIEW_INTERVAL).await;
         }

@@ -50,6 +50,13 @@ impl KnownCaller {
         matches!(self, KnownCaller::Client(_) | KnownCaller::Login(_))
     }
 
+    pub(super) fn worker_host(&self) -> Option<IpAddr> {
+        match self {
+            KnownCaller::Worker(host) | KnownCaller::WorkerHost(host) => Some(*host),
+            _ => None,
+        }
+    }
+
     /// The role that its token needs.
     pub(super) fn needed_role(&self) -> Role {
         match self {

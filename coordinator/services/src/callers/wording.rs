@@ -3,8 +3,8 @@
 use super::tally::{KnownCaller, RefusalKind, ShutOut};
 use program::condition::{Reason, Trouble};
 
-/// Only a client's condition alerts an operator, because its work is lost without another sign. A person reads the error,
-/// and observers judge a refused worker or daemon by what its absence costs.
+/// A client's and a worker's conditions alert an operator. A person reads the error, and observers judge a refused daemon
+/// by what its absence costs.
 pub(super) fn trouble(caller: &KnownCaller) -> Trouble {
     match caller {
         KnownCaller::Client(subject) => Reason::ClientRefused.about(subject),
@@ -15,7 +15,8 @@ pub(super) fn trouble(caller: &KnownCaller) -> Trouble {
     }
 }
 
-pub(super) fn message(case: &ShutOut) -> String {
+/// `missing_worker` is the id of the worker that last called from the address, if it has been away since.
+pub(super) fn message(case: &ShutOut, missing_worker: Option<&str>) -> String {
     let ShutOut { caller, attempts, refused, commonest } = case;
     let what = match caller {
         KnownCaller::Client(subject) => format!("the client {subject} is refused"),
@@ -24,7 +25,11 @@ pub(super) fn message(case: &ShutOut) -> String {
         KnownCaller::Daemon(host) => format!("a recovery daemon on {host} is refused"),
         KnownCaller::WorkerHost(host) => format!("the TLS handshake with the worker's host {host} fails"),
     };
-    format!("{what} in {refused} of its last {attempts} attempts, most often with \"{}\"", commonest.error)
+    let who = missing_worker.map(|id| format!("worker {id} can't come back: ")).unwrap_or_default();
+    format!(
+        "{who}{what} in {refused} of its last {attempts} attempts, most often with \"{}\"",
+        commonest.error
+    )
 }
 
 pub(super) fn remedy(case: &ShutOut) -> String {
@@ -38,8 +43,8 @@ pub(super) fn remedy(case: &ShutOut) -> String {
 
     match (case.commonest.kind, &case.caller) {
         (RefusalKind::Handshake, _) => {
-            "Read the worker's log, which has its side of the error. Compare its --ca file and its --coordinators with \
-             the node's certificate."
+            "Read the worker's log, which has its side of the error. Compare its --ca file, its --coordinators and its \
+             clock with the node's certificate."
                 .to_owned()
         }
         (RefusalKind::Request, _) => "Correct what the caller sends, as the error says.".to_owned(),

@@ -130,7 +130,7 @@ reasons! {
         name: "worker_refused",
         area: Credentials,
         patience_seconds: 0,
-        needs_operator: false,
+        needs_operator: true,
         headline: "PROGRAM [refuses|refuse] a worker's token",
         meaning: "A worker keeps calling without a valid token.",
     }
@@ -146,9 +146,9 @@ reasons! {
         name: "handshake_fails",
         area: Credentials,
         patience_seconds: 0,
-        needs_operator: false,
+        needs_operator: true,
         headline: "PROGRAM can't complete the TLS handshake with a worker's host",
-        meaning: "TLS handshakes from a worker's address keep failing.",
+        meaning: "TLS handshakes from a missing worker's address keep failing.",
     }
     ClientRefused {
         name: "client_refused",
