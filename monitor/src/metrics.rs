@@ -109,6 +109,7 @@ impl MonitorMetrics {
             &declared::MONITOR_PROTECTION,
             &declared::MONITOR_OPEN_INCIDENT,
             &declared::MONITOR_INCIDENT,
+            &declared::MONITOR_RED_PROJECT,
             &declared::MONITOR_UNATTENDED,
         ] {
             observe_rows(meter, metric, verdict_rows.clone());
@@ -222,16 +223,11 @@ impl MonitorMetrics {
     /// Updates the evidence of the findings, and returns one row for each kind and node.
     fn evidence_rows(&self, round: &Round) -> Vec<Row> {
         let mut evidence_texts = self.evidence.lock();
-        // A finding normally keeps the evidence that it began with. Drop the kept evidence of nodes in a crash loop,
-        // because the evidence of the first crash does not explain the loop.
-        let crash_loops =
-            || round.findings.iter().filter(|finding| finding.cause == triage::Cause::CrashLoop);
-        evidence_texts.retain(|(_, node), _| !crash_loops().any(|finding| finding.names(node)));
         *evidence_texts = series::evidence(&round.findings, &round.view, &evidence_texts);
 
         // Remove markup, because the alert rules copy the evidence into notifications.
         let mut rows = Vec::new();
-        for ((kind, node), text) in evidence_texts.iter() {
+        for ((kind, node), (_, text)) in evidence_texts.iter() {
             rows.push(row(&declared::MONITOR_EVIDENCE, &[kind, node, &without_markup(text)], 1));
         }
         rows
@@ -283,7 +279,7 @@ fn service_rows(view: &ClusterView) -> Vec<Row> {
 /// One row for each node of each incident that is above `Info` and needs no operator.
 fn repairing_rows(round: &Round) -> Vec<Row> {
     let mut rows = Vec::new();
-    for incident in round.incidents.iter().filter(|incident| !incident.needs_operator) {
+    for incident in round.incidents.iter().filter(|incident| !incident.needs_person()) {
         let finding = &incident.finding;
         if finding.severity > triage::Severity::Info {
             for node in series::node_labels(finding, &round.view) {
@@ -301,7 +297,7 @@ fn incident_start_rows(records: &[Arc<IncidentRecord>], view: &ClusterView) -> V
     };
 
     let mut rows = Vec::new();
-    for record in records.iter().filter(|record| is_exported(record)) {
+    for record in records.iter().filter(|record| is_exported(record) && record.project().is_none()) {
         // An incident without nodes gets one row with an empty node label.
         let empty_label = record.nodes.is_empty().then_some("");
         for node in record.nodes.iter().map(String::as_str).chain(empty_label) {

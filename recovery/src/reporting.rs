@@ -158,7 +158,13 @@ fn repaired_incident(record: &Record, history: &IncidentHistory) -> Option<Store
 
     let open = history.open.get(&record.id)?;
     let end = Some(End { at: record.at, is_repaired: true });
-    Some(Stored { id: open.incident.clone()?, cause: open.cause?, nodes: open.nodes.clone(), end })
+    Some(Stored {
+        id: open.incident.clone()?,
+        cause: open.cause?,
+        nodes: open.nodes.clone(),
+        project: None,
+        end,
+    })
 }
 
 /// Whether operators have taken over the incident. The audit may have several open faults for one incident: it must
@@ -189,7 +195,7 @@ fn alert(
     let main_plan = most_urgent_plan(&plans, round);
 
     let is_muted = is_muted(finding, &plans, round);
-    let for_operator = seen_now.filter(|incident| incident.needs_operator && !is_muted);
+    let for_operator = seen_now.filter(|incident| incident.needs_person() && !is_muted);
 
     // Prefer the plan's evidence, except for a refused token. Plans are made without the informational findings that
     // show such a refusal.
@@ -211,6 +217,7 @@ fn alert(
         is_remembered: seen_now.is_some_and(|incident| !incident.is_detected),
         title: finding.title(),
         nodes: finding.nodes.clone(),
+        project: finding.project().map(str::to_owned),
         why: for_operator.map(|incident| reason_and_advice(incident, main_plan, round)).unwrap_or_default(),
         evidence: evidence.clone(),
         severity: finding.severity,
@@ -262,7 +269,8 @@ fn is_muted(finding: &Finding, plans: &[&PlanView], round: &Round<'_>) -> bool {
 /// The id of an alert that has no plan to take its id from.
 fn id_without_plan(finding: &Finding) -> String {
     let reason = finding.condition.as_ref().map_or(finding.cause.as_str(), |stated| &stated.reason);
-    format!("{reason}-{}", finding.nodes.join("+"))
+    let place = finding.project().map_or_else(|| finding.nodes.join("+"), str::to_owned);
+    format!("{reason}-{place}")
 }
 
 /// The monitor's view of the same incident.

@@ -300,13 +300,16 @@ impl PublishedStatus {
         }
     }
 
-    /// An entry for each open alert that asks for an operator.
+    /// An entry for each open alert that asks for a person, with the red projects last.
     fn alerts_asking_for_operator(&self) -> Vec<HeldIncident> {
-        let asking = self.alerts.iter().flatten().filter(|alert| alert.asks_since_ms.is_some());
-        let entries = asking.filter_map(|alert| {
+        let mut asking =
+            Vec::from_iter(self.alerts.iter().flatten().filter(|alert| alert.asks_since_ms.is_some()));
+        asking.sort_by_key(|alert| alert.project.is_some());
+
+        let entries = asking.into_iter().filter_map(|alert| {
             Some(HeldIncident {
                 id: alert.incident.clone()?,
-                cause: alert.cause?.as_str().to_owned(),
+                cause: alert.subject()?.name(),
                 nodes: alert.nodes.clone(),
                 needs_operator: true,
                 ..HeldIncident::default()

@@ -202,8 +202,10 @@ impl Observer {
         if view.service.is_out() || view.service.intermittent {
             view.advice = crate::verdict::next_step(&view, &incidents).unwrap_or_default();
         }
-        let findings: Vec<Finding> = incidents.iter().map(|incident| incident.finding.clone()).collect();
+        let mut findings: Vec<Finding> = incidents.iter().map(|incident| incident.finding.clone()).collect();
         view.note_findings(&findings);
+        // The round's findings say what is wrong with the cluster, which a red project does not.
+        findings.retain(|finding| finding.project().is_none());
         let view = Arc::new(view);
 
         let mut events = events::between(self.previous_view.as_deref(), &view, &mut self.last_leader);

@@ -177,7 +177,12 @@ impl IncidentRecord {
 
     /// The cause and the nodes by which the ledger recognizes the incident.
     fn subject(&self) -> Subject<'_> {
-        Subject::of_kind(self.kind, self.cause, &self.nodes)
+        Subject { project: self.project(), ..Subject::of_kind(self.kind, self.cause, &self.nodes) }
+    }
+
+    /// The project, if the incident is about one whose runs stay red.
+    pub fn project(&self) -> Option<&str> {
+        self.account.as_ref()?.project.as_deref()
     }
 
     /// Ends the incident at `at`, or at `detected_at` if that is later.

@@ -237,6 +237,7 @@ impl Recorder {
                 id: record.id.clone(),
                 cause: record.subject().cause,
                 nodes: record.nodes.clone(),
+                project: record.project().map(str::to_owned),
                 end: tracked.end(),
             }
         });
@@ -483,7 +484,7 @@ impl Recorder {
             record.ended_at = None;
             record.outcome = IncidentOutcome::Ongoing;
         }
-        if incident.needs_operator {
+        if incident.needs_person() {
             record.instruction = Some(incident.instruction.clone());
         }
 

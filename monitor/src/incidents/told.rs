@@ -20,7 +20,7 @@ const SAME_MESSAGE_WINDOW: SignedDuration = SignedDuration::from_secs(60);
 /// How long the routes in `alerts/alertmanager.yml` make an alert about an incident wait before anybody is notified.
 fn shipped_group_wait(routing: &Routing) -> SignedDuration {
     SignedDuration::from_secs(match (routing.alert.as_str(), routing.severity.as_str()) {
-        ("HoldfastNeedsOperator", _) => 75,
+        ("HoldfastNeedsOperator" | "HoldfastProjectRed", _) => 75,
         (_, "critical") => 10,
         _ => 30,
     })

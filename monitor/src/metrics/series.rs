@@ -13,7 +13,7 @@
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use triage::evidence::report::{seconds_between, shorten};
-use triage::{ClusterView, FaultKind, Finding, NodeView, Severity};
+use triage::{Cause, ClusterView, FaultKind, Finding, NodeView, Severity};
 
 /// The label of a node whose id is not known yet. Its address is not used as a label.
 const UNIDENTIFIED: &str = "unidentified";
@@ -40,25 +40,22 @@ pub fn node_labels(finding: &Finding, view: &ClusterView) -> impl Iterator<Item 
     names.chain(finding.nodes.is_empty().then(String::new))
 }
 
-/// The evidence that each finding had when it began, by kind and node. The alert's notification shows it.
-pub type Evidence = BTreeMap<(&'static str, String), String>;
+/// The evidence that the gravest finding of each kind and node had when it began. The alert's notification shows it.
+pub type Evidence = BTreeMap<(&'static str, String), (Cause, String)>;
 /// The most characters of evidence in a label.
 const EVIDENCE_CHARS: usize = 500;
 
-/// The evidence of the findings. A finding keeps its text from `before`, because a changed label would start a new
-/// series.
+/// The evidence of the findings, of which the gravest come first. A cause keeps its text from `before`, because a changed
+/// label would start a new series.
 pub fn evidence(findings: &[Finding], view: &ClusterView, before: &Evidence) -> Evidence {
-    let keyed_text = |finding: &Finding, node: String| {
-        let key = (finding.kind.as_str(), node);
-        let text = before
-            .get(&key)
-            .cloned()
-            .unwrap_or_else(|| shorten(&finding.evidence.join("; "), EVIDENCE_CHARS));
-        (key, text)
-    };
     let mut shown = Evidence::new();
     for finding in findings {
-        shown.extend(node_labels(finding, view).map(|node| keyed_text(finding, node)));
+        for node in node_labels(finding, view) {
+            let key = (finding.kind.as_str(), node);
+            let kept = before.get(&key).filter(|(cause, _)| *cause == finding.cause).cloned();
+            let current = || (finding.cause, shorten(&finding.evidence.join("; "), EVIDENCE_CHARS));
+            shown.entry(key).or_insert_with(|| kept.unwrap_or_else(current));
+        }
     }
     shown
 }
@@ -240,7 +237,7 @@ mod tests {
             rounds: 1,
         };
         let first = evidence(&[finding.clone()], &round.view, &Evidence::new());
-        assert_eq!(first[&("resource_exhaustion", "node-3".to_owned())], "the disk is 87.6 % full");
+        assert_eq!(first[&("resource_exhaustion", "node-3".to_owned())].1, "the disk is 87.6 % full");
         finding.evidence = vec!["the disk is 88.1 % full".into()];
         assert_eq!(evidence(&[finding], &round.view, &first), first);
         assert_eq!(evidence(&[], &round.view, &first), Evidence::new());

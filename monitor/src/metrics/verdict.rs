@@ -5,7 +5,8 @@ use super::series::node_labels;
 use super::unattended::{Subject, Unattended};
 use crate::pages::PageModel;
 use api::metrics::{
-    MONITOR_INCIDENT, MONITOR_OPEN_INCIDENT, MONITOR_PROTECTION, MONITOR_UNATTENDED, MONITOR_VERDICT,
+    MONITOR_INCIDENT, MONITOR_OPEN_INCIDENT, MONITOR_PROTECTION, MONITOR_RED_PROJECT, MONITOR_UNATTENDED,
+    MONITOR_VERDICT,
 };
 use api::protection::Answer;
 use program::text::without_markup;
@@ -29,12 +30,15 @@ fn label_text(sentence: &str) -> String {
 pub fn rows(model: &PageModel, unattended: &mut Unattended) -> Vec<Row> {
     let verdict = model.verdict();
     let next_step = verdict.next_step.as_deref().unwrap_or_default();
-    let open_incidents = model.incidents.iter().filter(|incident| incident.finding.severity > Severity::Info);
+    let open_incidents = model.incidents.iter().filter(|incident| {
+        incident.finding.severity > Severity::Info && incident.finding.project().is_none()
+    });
     let questions = verdict.protection.iter().flat_map(|protection| &protection.questions);
 
     let mut rows: Vec<Row> = open_incidents.clone().map(open_incident_row).collect();
     rows.push(headline_row(&verdict, next_step));
     rows.extend(open_incidents.flat_map(|incident| alert_texts(model, incident, next_step)));
+    rows.extend(model.incidents.iter().filter_map(red_project_row));
     rows.extend(questions.flat_map(answer_rows));
     rows.extend(unattended_rows(model, unattended));
     rows
@@ -79,6 +83,17 @@ fn alert_texts(model: &PageModel, incident: &Incident, verdict_step: &str) -> Ve
         (MONITOR_INCIDENT.name, labels.collect(), 1)
     };
     node_labels(finding, &model.view).map(row).collect()
+}
+
+fn red_project_row(incident: &Incident) -> Option<Row> {
+    let labels = vec![
+        incident.finding.project()?.to_owned(),
+        incident.id.clone().unwrap_or_default(),
+        label_text(&with_full_stop(&incident.account.title)),
+        label_text(&incident.account.evidence.join("; ")),
+        label_text(&incident.instruction),
+    ];
+    Some((MONITOR_RED_PROJECT.name, labels, 1))
 }
 
 /// A phrase with a capital and a full stop.

@@ -17,12 +17,18 @@ pub const NO_QUORUM_RUNBOOK: &str = "/manual/runbooks#holdfastinsufficientmember
 
 /// The address of the runbook for an incident of this round.
 pub fn runbook_of(finding: &Finding) -> String {
+    if finding.project().is_some() {
+        return runbook::link(RUNBOOKS, runbook::RED_PROJECT);
+    }
     let reason = finding.condition_reason().and_then(Reason::parse);
     runbook::link(RUNBOOKS, runbook::section(finding.kind, Some(finding.cause), reason))
 }
 
 /// The address of the runbook for a recorded incident, which may have ended.
 pub fn runbook_of_record(record: &IncidentRecord) -> String {
+    if record.project().is_some() {
+        return runbook::link(RUNBOOKS, runbook::RED_PROJECT);
+    }
     runbook::link(RUNBOOKS, runbook::section(record.kind, record.cause, None))
 }
 

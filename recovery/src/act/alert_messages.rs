@@ -24,6 +24,8 @@ const EXPIRY: SignedDuration = SignedDuration::from_mins(5);
 const FIRING: AlertState = AlertState::Firing { expires_in: EXPIRY };
 /// The name of the daemon's alert in Alertmanager.
 const ALERT_NAME: &str = "HoldfastNeedsOperator";
+/// The name of its alert about a red project. With a name of its own and no `kind`, no rule lets that inhibit another.
+const RED_PROJECT_NAME: &str = runbook::RED_PROJECT;
 /// How many characters of evidence are shown for an alert that has no account.
 const EVIDENCE_CHARS: usize = 200;
 /// What a missed alert says about its incident.
@@ -82,8 +84,16 @@ impl Links {
     /// The links of a message. The runbook is left out unless its address is configured, because a chat program opens
     /// only absolute URLs.
     fn details(&self, alert: &Alert) -> impl Iterator<Item = String> {
-        let runbook = self.runbooks.as_ref().map(|_| self.runbook(&alert.kind, alert.cause()));
+        let runbook = self.runbook_of(alert);
         self.incident_url(alert).into_iter().chain(runbook)
+    }
+
+    fn runbook_of(&self, alert: &Alert) -> Option<String> {
+        let page = self.runbooks.as_ref()?;
+        Some(match alert.project {
+            Some(_) => runbook::link(page, runbook::RED_PROJECT),
+            None => self.runbook(&alert.kind, alert.cause()),
+        })
     }
 
     /// The link to the runbooks' section for an alert of this kind and cause.
@@ -156,7 +166,7 @@ impl Alert {
             ("summary", Some(notification_text(&with_full_stop(&message.title)))),
             ("description", Some(message.body(notification_text).join("\n"))),
             ("incident", self.incident.clone()),
-            ("runbook_url", links.runbooks.as_ref().map(|_| links.runbook(&self.kind, self.cause()))),
+            ("runbook_url", links.runbook_of(self)),
             ("incident_url", links.incident_url(self)),
             ("dashboard_url", links.grafana.as_ref().map(dashboard)),
         ];
@@ -191,8 +201,13 @@ impl Alert {
     /// The labels that do not depend on the node.
     fn shared_labels(&self, context: &Context<'_>) -> BTreeMap<String, String> {
         let mut labels = context.labels.clone();
-        labels.insert("alertname".into(), ALERT_NAME.into());
-        labels.insert("kind".into(), self.kind.clone());
+        if let Some(project) = &self.project {
+            labels.insert("alertname".into(), RED_PROJECT_NAME.into());
+            labels.insert("project".into(), project.clone());
+        } else {
+            labels.insert("alertname".into(), ALERT_NAME.into());
+            labels.insert("kind".into(), self.kind.clone());
+        }
         labels.insert("severity".into(), self.severity.as_str().into());
         labels
     }
@@ -277,7 +292,7 @@ impl AlertChanges {
         let alerts = began.chain(ended).map(|(alert, status, why)| {
             json!({"id": alert.id, "incident": alert.incident, "status": status, "kind": alert.kind,
                 "cause": alert.cause, "severity": alert.severity,
-                "nodes": alert.nodes, "why": why, "evidence": alert.evidence, "since": alert.since(),
+                "nodes": alert.nodes, "project": alert.project, "why": why, "evidence": alert.evidence, "since": alert.since(),
                 "account": alert.account})
         });
         json!({

@@ -52,6 +52,9 @@ pub struct Alert {
     /// The cause in words.
     pub title: String,
     pub nodes: Vec<String>,
+    /// The project, if the alert is about one whose runs stay red.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// Why it is not repaired, and what to do.
     pub why: String,
     pub evidence: Vec<String>,
@@ -77,6 +80,7 @@ impl Alert {
             is_remembered: false,
             title: "recovery halted".into(),
             nodes: Vec::new(),
+            project: None,
             why,
             evidence: Vec::new(),
             severity: Severity::Critical,
@@ -87,7 +91,7 @@ impl Alert {
     }
 
     pub fn subject(&self) -> Option<Subject<'_>> {
-        Some(Subject { cause: self.cause?, nodes: &self.nodes })
+        Some(Subject { cause: self.cause?, nodes: &self.nodes, project: self.project.as_deref() })
     }
 
     /// Whether this alert says more about the cause than `earlier` did. A change to a vaguer cause does not count.

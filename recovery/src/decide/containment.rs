@@ -189,7 +189,7 @@ pub(super) fn orderly_restart(node: &str, input: &PlanInput<'_>) -> Option<Step>
 
 /// Whether the observation shows the incident's fault, under this or another name.
 pub(super) fn shows_fault(incident: &Incident, observation: &Observation) -> bool {
-    let subject = Subject { cause: incident.cause, nodes: &incident.nodes };
+    let subject = Subject::new(incident.cause, &incident.nodes);
     incident.proof != Proof::Over
         || observation.findings.iter().any(|found| subject.is_about(found.subject()))
 }

@@ -119,6 +119,8 @@ fn is_notice(finding: &Finding) -> bool {
             UnplaceableTasks
                 | CapacityLost
                 | RunsFailing
+                | TasksFailing
+                | TestHangs
                 | KeepsCrashing
                 | StartedEmpty
                 | Unguarded

@@ -86,6 +86,7 @@ fn needs_an_operator(id: &str) -> Alert {
         cause: Some(triage::Cause::TwoLeaders),
         is_explained: false,
         is_remembered: false,
+        project: None,
         kind: "split_brain".into(),
         title: "split brain".into(),
         nodes: if id == "f1" { ["n1", "n2"] } else { ["n3", "n4"] }.map(String::from).into(),

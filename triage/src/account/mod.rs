@@ -55,6 +55,9 @@ pub struct Account {
     pub cause: String,
     /// The nodes where it happens. Empty if it concerns the whole cluster, or another program.
     pub place: Vec<String>,
+    /// The project, if the incident is about one whose runs stay red.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// What happened, as one sentence without its full stop.
     pub title: String,
     /// What it means for the cluster's users.
@@ -147,6 +150,7 @@ pub(crate) fn of(situation: &Situation<'_>) -> Account {
     Account {
         cause: finding.cause.as_str().to_owned(),
         place: finding.nodes.clone(),
+        project: finding.project().map(str::to_owned),
         title: shorten(&title, MAX_LINE_CHARS),
         impact: wording.impact.unwrap_or_else(|| impact::of(situation)),
         evidence: evidence(finding, view),

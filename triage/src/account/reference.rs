@@ -146,7 +146,9 @@ fn usual_step(reason: Reason) -> &'static str {
         PeerRefused => "Stop the node that the evidence names, or correct its config.",
         WorkerRefused => "Give the worker a new token, unless its host is not yours.",
         DaemonRefused => "Give the recovery daemon a new token, unless its host is not yours.",
-        HandshakeFails => "Read the worker's log, and compare its `--ca` file with the node's certificate.",
+        HandshakeFails => {
+            "Read the worker's log, and compare its `--ca` file and its clock with the node's certificate."
+        }
         ClientRefused => "Give the client a new token, or correct what it submits, as the quoted error says.",
         LoginRefused => "Nothing: the user sees the error.",
         NameUnresolved => "Repair DNS, or /etc/hosts, on the node's host.",

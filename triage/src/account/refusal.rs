@@ -19,8 +19,8 @@ pub(super) fn wording(cause: Cause, reason: Reason) -> Wording {
 
     let step = match reason {
         Reason::HandshakeFails => {
-            "Read the log of a worker that the evidence lists, which has its side of the error. Compare its --ca file \
-             and its --coordinators with the nodes' certificates."
+            "Read the log of a worker that the evidence lists, which has its side of the error. Compare its --ca file, \
+             its --coordinators and its clock with the nodes' certificates."
                 .to_owned()
         }
         Reason::WorkerRefused => new_token_step("worker", "worker"),

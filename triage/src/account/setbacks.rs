@@ -13,6 +13,7 @@ pub(super) fn wording(cause: Cause, view: &ClusterView) -> Option<Wording> {
     let setback = view.setbacks(cause).next()?;
     let (purpose, subcommand) = match setback.scope {
         Scope::Test => ("list the runs with", "runs list"),
+        _ if setback.outcome == Outcome::Cancelled => ("list the runs with", "runs list"),
         _ => ("see each worker's outcomes and last error with", "workers list"),
     };
     let command = Command::for_cluster(view, |cluster| format!("holdfast {subcommand} {cluster}"));
@@ -36,6 +37,29 @@ pub(super) fn wording(cause: Cause, view: &ClusterView) -> Option<Wording> {
     })
 }
 
+pub(super) fn of_red_project(project: &str, view: &ClusterView) -> Wording {
+    let red = view.red_project(project);
+    let branch = red.and_then(|red| red.branch.as_ref());
+    let commit = red.and_then(|red| red.first_red_commit.as_ref());
+
+    let since = commit.map(|commit| format!(", since commit {commit}")).unwrap_or_default();
+    let title = match branch {
+        Some(branch) => format!("Branch {branch} of {project} stays red{since}"),
+        None => format!("Runs of {project} keep failing with one error{since}"),
+    };
+
+    let command =
+        Command::for_cluster(view, |cluster| format!("holdfast runs list --result failed {cluster}"));
+    let advice = "Run a commit again that passed earlier. If it fails too, check what the error names, such as a service. \
+                  Otherwise fix or revert the first red commit.";
+    Wording {
+        title: Some(title),
+        impact: Some("Red runs can hide new failures, and hold up the project's developers.".to_owned()),
+        no_repair: Some("Holdfast does not repair tests, or the services that they use".to_owned()),
+        next_step: Some(NextStep::using("list the red runs with", command, "").after(advice)),
+    }
+}
+
 fn title(setback: &Setback) -> &'static str {
     match (setback.scope, setback.outcome) {
         (Scope::Workers, Outcome::Failed) => {
@@ -54,6 +78,7 @@ fn title(setback: &Setback) -> &'static str {
         (_, Outcome::Skipped) => "Tests that used to pass are skipped on every worker",
         (_, Outcome::Lost) => "Workers keep being lost before their tasks end",
         (_, Outcome::Overdue) => "Tests have become slow on every worker",
+        (_, Outcome::Cancelled) => "Runs take so long that they are cancelled without a verdict",
         _ => "Runs end without a verdict",
     }
 }
@@ -98,8 +123,14 @@ fn advice(cause: Cause, setback: &Setback) -> &'static str {
         (Cause::RunsFailing, Outcome::Overdue) => {
             "Run a commit again that was fast. If it is slow too, check the workers' load, and the services that the tests use."
         }
+        (Cause::RunsFailing, Outcome::Cancelled) => {
+            "Look for a test that hangs, a slow service that the tests use, or a long queue."
+        }
         (Cause::RunsFailing, Outcome::Failed) if !setback.is_fault => {
             "Run a commit again that passed earlier. If it fails too, check what the quoted error names, such as a service."
+        }
+        (Cause::WorkersDiffer, Outcome::Declined | Outcome::NotStarted) => {
+            "On each affected worker's host, fix the quoted error, or stop the worker."
         }
         _ => cause.instruction(),
     }

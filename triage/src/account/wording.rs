@@ -32,6 +32,16 @@ pub(super) fn of(situation: &Situation<'_>) -> Wording {
             ..Wording::default()
         },
         Detail::SlowWrites if view.service.state.accepts_tasks() => of_slow_writes(finding.cause),
+        Detail::WorkersLost(ids) => {
+            let title =
+                "[Worker|Workers] NAMES [was|were] lost, and no other worker can run the waiting tasks";
+            Wording {
+                title: Some(program::headline::fill(title, "NAMES", ids, "")),
+                no_repair: Some("Holdfast does not start workers".to_owned()),
+                ..Wording::default()
+            }
+        }
+        Detail::RedProject(project) => super::setbacks::of_red_project(project, view),
         Detail::LastWords(words) => super::last_words::wording(finding, words, view),
         Detail::StalledStart(stage) => super::stalled_start::wording(finding, *stage),
         _ => super::past::wording(finding, view)

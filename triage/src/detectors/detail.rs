@@ -24,6 +24,12 @@ pub enum Detail {
     NoWorker,
     /// Tasks wait for workers that were stopped in good order.
     WorkersStopped,
+    /// Tasks wait for these workers, which were lost.
+    WorkersLost(Vec<String>),
+    /// The busy workers say that their calls to the nodes fail.
+    WorkersCutOff,
+    /// The runs of this project stay red. That is for its developers, and no part of any other incident.
+    RedProject(String),
     /// A link has been interrupted several times, which shows packet loss.
     Interruptions,
     /// Only the link between two nodes is broken.

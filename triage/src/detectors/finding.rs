@@ -283,6 +283,12 @@ impl Finding {
         }
     }
 
+    /// The project, if the finding is about one whose runs stay red.
+    pub fn project(&self) -> Option<&str> {
+        let Detail::RedProject(project) = &self.detail else { return None };
+        Some(project)
+    }
+
     /// The cause under whose title it is shown. None if only its kind is known.
     pub fn titled_as(&self) -> Option<Cause> {
         // `cause` does not fit `kind` in a finding that was rebuilt from a record with a kind but no known cause. Its
@@ -300,6 +306,9 @@ impl Finding {
             && let Some(title) = crate::account::title::of_condition(self)
         {
             return title;
+        }
+        if let Some(project) = self.project() {
+            return format!("runs of {project} are red");
         }
         self.titled_as()
             .map_or_else(|| self.kind.as_str().replace('_', " "), |cause| cause.title().to_owned())

@@ -8,7 +8,7 @@ use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Dissent, Hearing, NodeView};
 use crate::evidence::report::shorten;
 use api::cluster::{PartHealth, Report};
-use api::outcome::{Outcome, Scope, Setback};
+use api::outcome::{Harm, Outcome, Scope, Setback};
 use api::service::Service;
 use program::headline::in_words;
 
@@ -266,17 +266,26 @@ pub(super) fn lacks_descriptors(report: &Report, limits: &Limits) -> bool {
     limit > 0 && open as f64 * 100.0 >= limit as f64 * limits.fds_percent
 }
 
-/// A fault is critical once it spoils at least half of the runs, and more than one. Skips hold up no run.
+pub(super) fn severity_of_harm(harm: Harm) -> Severity {
+    match harm {
+        Harm::Limited => Severity::Info,
+        Harm::Blocking => Severity::Critical,
+        _ => Severity::Warning,
+    }
+}
+
+/// A setback is as severe as its harm. A proven fault is never private, and is critical once it spoils at least half of
+/// the runs, and more than one. Skips hold up no run.
 pub(super) fn severity_of_setback(setback: &Setback) -> Severity {
-    if !setback.is_fault {
+    let spoils_half = setback.spoiled_runs > 1 && setback.spoiled_runs >= setback.recent_runs.div_ceil(2);
+    let of_fault = if !setback.is_fault {
         Severity::Info
-    } else if setback.outcome == Outcome::Skipped {
-        Severity::Warning
-    } else if setback.spoiled_runs > 1 && setback.spoiled_runs >= setback.recent_runs.div_ceil(2) {
+    } else if spoils_half && setback.outcome != Outcome::Skipped {
         Severity::Critical
     } else {
         Severity::Warning
-    }
+    };
+    of_fault.max(severity_of_harm(setback.harm))
 }
 
 pub(super) fn describe_setback(setback: &Setback) -> String {

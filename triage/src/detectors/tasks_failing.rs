@@ -1,9 +1,9 @@
-//! Failing tasks: most of the last tasks have failed, on most workers, although most used to pass.
+//! Failing tasks: most of the last shell tasks have failed, on most workers.
 //!
-//! A broken commit looks the same as a service that is down, so this is a fact that pages nobody.
+//! One broken commit looks the same at first, so this is a note until the nodes see shared harm.
 
+use super::measures::severity_of_harm;
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use api::past::FailingTasks;
 
@@ -23,14 +23,14 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         if failing.workers == 1 { "1 worker".to_owned() } else { format!("{} workers", failing.workers) };
     let error =
         failing.common_error.as_ref().map(|error| format!(". Their most common error is \"{error}\""));
-    let evidence = vec![
-        format!(
-            "{} of the last {} tasks have failed, on {workers}{}",
-            failing.failed,
-            failing.tasks,
-            error.unwrap_or_default()
-        ),
-        format!("before that, {}% of the tasks passed", failing.passed_before_percent),
-    ];
-    vec![Finding::new(Cause::TasksFailing, Severity::Info, held, Vec::new(), evidence)]
+    let mut evidence = vec![format!(
+        "{} of the last {} tasks have failed, on {workers}{}",
+        failing.failed,
+        failing.tasks,
+        error.unwrap_or_default()
+    )];
+    if failing.passed_before_percent > 0 {
+        evidence.push(format!("before that, {}% of the tasks passed", failing.passed_before_percent));
+    }
+    vec![Finding::new(Cause::TasksFailing, severity_of_harm(failing.harm), held, Vec::new(), evidence)]
 }

@@ -61,7 +61,11 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     let reporter = now.work.as_ref().and_then(|work| now.node(&work.from));
     let lacks_any_worker =
         worker_change.is_none() && reporter.is_some_and(|node| node.facts.lacks_any_worker);
-    let detail = if lacks_any_worker { Detail::NoWorker } else { Detail::None };
+    let detail = match now.missed_workers() {
+        [] if lacks_any_worker => Detail::NoWorker,
+        [] => Detail::None,
+        lost => Detail::WorkersLost(lost.to_vec()),
+    };
 
     let evidence = evidence.chain(worker_change).collect();
     vec![Finding::new(Cause::UnplaceableTasks, severity, held, Vec::new(), evidence).with_detail(detail)]

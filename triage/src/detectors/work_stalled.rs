@@ -1,9 +1,10 @@
 //! Work stalled: tasks wait for workers that are busy and finish nothing.
 //!
-//! Hung jobs and long ones look the same from outside, so this is a fact that pages nobody. It is a warning if the
-//! workers say that they can't reach the nodes.
+//! Hung jobs and long ones look the same from outside, so this is a note at first. It is a warning once the wait is far
+//! longer than any recent task, or if the workers say that they can't reach the nodes.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::detectors::detail::Detail;
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::Span;
@@ -44,13 +45,11 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 
     if now.are_workers_cut_off(stall) {
         let cut_off = "the workers report that their calls to the nodes fail".to_owned();
-        return vec![Finding::new(
-            Cause::WorkStalled,
-            Severity::Warning,
-            held,
-            Vec::new(),
-            vec![cut_off, evidence],
-        )];
+        let finding =
+            Finding::new(Cause::WorkStalled, Severity::Warning, held, Vec::new(), vec![cut_off, evidence]);
+        return vec![finding.with_detail(Detail::WorkersCutOff)];
     }
-    vec![Finding::new(Cause::WorkStalled, Severity::Info, held, Vec::new(), vec![evidence])]
+
+    let severity = if now.is_stall_overdue() { Severity::Warning } else { Severity::Info };
+    vec![Finding::new(Cause::WorkStalled, severity, held, Vec::new(), vec![evidence])]
 }

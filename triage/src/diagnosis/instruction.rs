@@ -386,6 +386,13 @@ fn for_unplaceable_tasks(finding: &Finding, view: &ClusterView) -> NextStep {
              the nodes. To list them",
             holdfast_command(view, "workers list"),
         )
+    } else if let Detail::WorkersLost(ids) = &finding.detail {
+        let purpose = "Check the [host|hosts] of NAMES, and start [that worker|those workers] again, or another like [it|them]. \
+                       To list the workers";
+        NextStep::to(
+            &program::headline::fill(purpose, "NAMES", ids, ""),
+            holdfast_command(view, "workers list"),
+        )
     } else if finding.severity == Severity::Critical {
         NextStep::to(
             "The workers have changed. Restart them with the labels and resources that the tasks ask for. \
@@ -484,7 +491,7 @@ fn step_with_cluster_command(finding: &Finding, name: &str, view: &ClusterView) 
              retry the failed tasks yourself. To see what it has failed".into(),
             holdfast("workers list"),
         ),
-        WorkStalled if finding.severity > crate::Severity::Info => (
+        WorkStalled if finding.detail == Detail::WorkersCutOff => (
             "Read the workers' logs, and check that large requests get from their hosts to the nodes. To list the workers".into(),
             holdfast("workers list"),
         ),

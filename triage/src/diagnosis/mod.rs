@@ -26,9 +26,10 @@ pub(crate) use conditions::refusal_clause;
 use crate::detectors::finding::{Finding, Severity};
 use crate::detectors::worker_held;
 use crate::diagnosis::cause::Cause::{self, *};
-use crate::diagnosis::cause::Property;
+use crate::diagnosis::cause::{Place, Property};
 use crate::evidence::cluster_view::ClusterView;
 use api::cluster::{Report, Role};
+use api::outcome::Outcome;
 
 /// How long after its node the recovery daemon of a host that has booted may take to check in.
 const DAEMON_START_SECONDS: f64 = 15.0;
@@ -52,6 +53,8 @@ pub(crate) fn fold(
     let mut condition_findings = findings.extract_if(.., |finding| finding.cause == Condition).collect();
     let lockout = findings.extract_if(.., |finding| clock_lockout::is_lockout(finding, view)).next();
 
+    let red_projects = Vec::from_iter(findings.extract_if(.., |finding| finding.project().is_some()));
+
     let mut roots = fold_symptoms(findings, view);
 
     // Failed starts with the same error are joined only for display. A daemon restarts each node separately.
@@ -64,6 +67,9 @@ pub(crate) fn fold(
         clock_lockout::fold(lockout, &mut roots, view);
     }
     conditions::fold(condition_findings, &mut roots, view);
+
+    // A red project may stay so for days, so it neither explains nor hides anything else.
+    roots.extend(red_projects.into_iter().map(|finding| (finding, Vec::new())));
     roots
 }
 
@@ -82,6 +88,10 @@ fn fold_symptoms(findings: Vec<Finding>, view: &ClusterView) -> Vec<Explained> {
             // The headline already reports an outage, so an unknown cause of it adds no evidence.
             Some(_) if finding.cause == Unknown && finding.nodes.is_empty() => {}
             Some((root, symptoms)) => {
+                // Finding the cause of harm to the work must not make it milder.
+                if finding.cause.place() == Place::Work {
+                    root.severity = root.severity.max(finding.severity);
+                }
                 if root.nodes != finding.nodes {
                     attribution::name_node(&mut finding.evidence, &finding.nodes);
                 }
@@ -173,7 +183,7 @@ fn explains(root: &Finding, symptom: &Finding, view: &ClusterView) -> bool {
         return false;
     }
     // A mere notice explains nothing, except that a node is not a member: the faults of such a node don't matter. A
-    // test that hangs explains only other notices.
+    // test that hangs explains why other work waits.
     if root.severity == Severity::Info && !matches!(root.cause, NotMember | TestHangs) {
         return false;
     }
@@ -198,6 +208,10 @@ fn explains(root: &Finding, symptom: &Finding, view: &ClusterView) -> bool {
 /// Whether a symptom that names no node follows from `root`.
 fn explains_cluster_symptom(root: &Finding, symptom: Cause, view: &ClusterView) -> bool {
     let is_new = |(_, report): (_, &Report)| report.status.uptime_seconds < DAEMON_START_SECONDS;
+    let are_runs_given_up =
+        view.setbacks(RunsFailing).next().is_some_and(|worst| worst.outcome == Outcome::Cancelled);
+    let ends_waiting_runs = root.cause == RunsFailing && are_runs_given_up;
+
     match symptom {
         Unknown => stops_service(root, view),
         // A nearly full disk can still store a vote, so full disks are blamed only if no majority can store writes.
@@ -209,13 +223,23 @@ fn explains_cluster_symptom(root: &Finding, symptom: Cause, view: &ClusterView) 
         RecoveryDown => root.cause == Unreachable && view.reporting().all(is_new),
         LogDiffers | StateDiffers => root.cause == TwoLeaders,
         CapacityLost => root.cause == NoWorkers,
-        LongQueue | RunStarved => matches!(root.cause, CapacityLost | TestHangs),
-        WorkStalled => matches!(root.cause, NoWorkers | TestHangs),
+        LongQueue | RunStarved => matches!(root.cause, CapacityLost | TestHangs) || ends_waiting_runs,
+        WorkStalled => matches!(root.cause, NoWorkers | TestHangs) || ends_waiting_runs,
+        TestHangs => ends_waiting_runs,
+        RunsFailing => matches!(root.cause, NoWorkers | CapacityLost | UnplaceableTasks) && are_runs_given_up,
         TasksFailing => root.cause == RunsFailing,
-        BadWorker if root.cause == WorkerHeld => {
-            worker_held::held(view).is_some_and(|held| view.bad_worker_ids().all(|id| held.contains_key(id)))
+        BadWorker | WorkersDiffer => {
+            let mut named = view.workers_named_by(symptom);
+            match root.cause {
+                WorkerHeld => {
+                    worker_held::held(view).is_some_and(|held| named.all(|id| held.contains_key(id)))
+                }
+                WorkerKeepsCrashing => {
+                    named.all(|id| view.crashing_workers().iter().any(|it| it.worker_id == *id))
+                }
+                _ => false,
+            }
         }
-        BadWorker => root.cause == WorkerKeepsCrashing && view.crashes_explain_bad_workers(),
         _ => false,
     }
 }

@@ -33,6 +33,8 @@ pub struct Stored {
     pub id: String,
     pub cause: Cause,
     pub nodes: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     pub end: Option<End>,
 }
 
@@ -73,6 +75,8 @@ pub struct Claim {
     pub id: Option<String>,
     pub cause: Cause,
     pub nodes: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     pub state: RepairState,
     /// The incident's severity. Set only in the monitor's claims.
     pub severity: Option<Severity>,
@@ -90,6 +94,7 @@ impl Claim {
             id: id.filter(|id| !id.is_empty()).cloned(),
             cause: subject.cause,
             nodes: subject.nodes.to_vec(),
+            project: subject.project.map(str::to_owned),
             state: RepairState::Unstated,
             severity: None,
             evidence: Vec::new(),
@@ -104,7 +109,8 @@ impl Claim {
     /// exception, and are always complete.
     pub fn of_monitor(verdict: &Verdict) -> Vec<Claim> {
         let claim = |incident: &IncidentSummary| {
-            let subject = Subject::parse(&incident.cause, &incident.nodes)?;
+            let subject =
+                Subject { project: incident.project(), ..Subject::parse(&incident.cause, &incident.nodes)? };
             let bare_claim = Claim::identifying(Source::Monitor, incident.id.as_ref(), subject);
             if verdict.service.state == ServiceState::Unknown && subject.cause.place() != Place::Credentials {
                 return Some(bare_claim);
@@ -160,7 +166,7 @@ impl Claim {
     }
 
     pub fn subject(&self) -> Subject<'_> {
-        Subject { cause: self.cause, nodes: &self.nodes }
+        Subject { cause: self.cause, nodes: &self.nodes, project: self.project.as_deref() }
     }
 
     /// Why the claim and the finding are one incident, if they are.
@@ -190,7 +196,9 @@ impl Claim {
         }
 
         let is_refuted = self.cause == Cause::NoLeader && view.leader.is_some();
-        let mut problems = findings.iter().filter(|finding| finding.severity > Severity::Info);
+        let mut problems = findings
+            .iter()
+            .filter(|finding| finding.severity > Severity::Info && finding.project().is_none());
         !is_refuted && !problems.any(|finding| self.is_explained_by(finding))
     }
 

@@ -65,9 +65,11 @@ pub(super) struct Entry {
 impl Entry {
     /// An incident that has not been shown yet. Until it is, its finding is a placeholder with only the cause and nodes.
     pub(super) fn new(id: String, subject: Subject<'_>, at: Timestamp) -> Entry {
+        let detail = subject.project.map_or(Detail::None, |project| Detail::RedProject(project.to_owned()));
         Entry {
             id,
-            finding: Finding::first_seen(subject.cause, subject.nodes.to_vec(), Vec::new(), at),
+            finding: Finding::first_seen(subject.cause, subject.nodes.to_vec(), Vec::new(), at)
+                .with_detail(detail),
             shown_at: at,
             absent_rounds: u32::MAX,
             end: None,
@@ -99,6 +101,8 @@ impl Entry {
         max_gap_rounds: u32,
         at: Timestamp,
     ) {
+        let needs_person = incident.needs_person();
+
         // A finding that was missing for only a few rounds keeps its beginning.
         let finding = &mut incident.finding;
         if self.absent_rounds <= max_gap_rounds && self.finding.kind == finding.kind {
@@ -115,8 +119,7 @@ impl Entry {
         }
 
         let was_in_previous_round = self.absent_rounds == 1;
-        self.waited_ms =
-            if incident.needs_operator { Some(self.waited_ms_at(at, was_in_previous_round)) } else { None };
+        self.waited_ms = if needs_person { Some(self.waited_ms_at(at, was_in_previous_round)) } else { None };
         incident.waited_ms = self.waited_ms.unwrap_or(0);
         incident.is_detected = is_detected;
 

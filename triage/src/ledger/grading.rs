@@ -113,8 +113,8 @@ impl<'a> Grader<'a> {
             Some(entry) if self.is_harmless_pause(&finding, flicker) => !entry.has_needed_operator(),
             _ => self.is_in_hand(&finding, repair),
         };
-        let needs_operator =
-            finding.severity > Severity::Info && (is_beyond_daemons || is_overdue || !is_in_hand);
+        let is_for_operators = finding.severity > Severity::Info && finding.project().is_none();
+        let needs_operator = is_for_operators && (is_beyond_daemons || is_overdue || !is_in_hand);
 
         let quotable_repairs = self.quotable_repairs(&finding);
         let mut account = account::of(&Situation {

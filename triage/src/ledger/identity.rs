@@ -25,6 +25,8 @@ const MAX_LABEL_BYTES: usize = 40;
 pub struct Subject<'a> {
     pub cause: Cause,
     pub nodes: &'a [String],
+    /// Set if it is about one project's red runs. Such a subject is like no other.
+    pub project: Option<&'a str>,
 }
 
 /// Why two subjects are one incident, the weakest reason first.
@@ -50,25 +52,45 @@ pub struct End {
 
 impl Finding {
     pub fn subject(&self) -> Subject<'_> {
-        Subject::of_kind(self.kind, Some(self.cause), &self.nodes)
+        Subject { project: self.project(), ..Subject::of_kind(self.kind, Some(self.cause), &self.nodes) }
     }
 }
 
 impl<'a> Subject<'a> {
+    pub fn new(cause: Cause, nodes: &'a [String]) -> Self {
+        Subject { cause, nodes, project: None }
+    }
+
     /// The subject that another program names; none if only a later release knows the cause.
-    pub fn parse(cause: &str, nodes: &'a [String]) -> Option<Self> {
-        Some(Subject { cause: Cause::parse(cause)?, nodes })
+    pub fn parse(name: &'a str, nodes: &'a [String]) -> Option<Self> {
+        let (cause, project) =
+            name.split_once(':').map_or((name, None), |(cause, project)| (cause, Some(project)));
+        Some(Subject { cause: Cause::parse(cause)?, nodes, project })
+    }
+
+    /// The name under which daemons tell each other of the subject, such as `crashed` or `runs_failing:shop`.
+    ///
+    /// A daemon up to 0.4.0 ignores a name with a project. Otherwise it would take a red project for any incident about
+    /// the work, and would leave that one's alert to the other daemon.
+    pub fn name(self) -> String {
+        match self.project {
+            Some(project) => format!("{}:{project}", self.cause.as_str()),
+            None => self.cause.as_str().to_owned(),
+        }
     }
 
     /// The subject of a stored incident. Earlier releases stored only the kind. If `cause` is missing or belongs to
     /// another kind, the first cause of `kind` is used.
     pub fn of_kind(kind: FaultKind, cause: Option<Cause>, nodes: &'a [String]) -> Self {
         let mut causes = cause.into_iter().chain(Cause::ALL.iter().copied());
-        Subject { cause: causes.find(|cause| cause.kind() == kind).unwrap_or(Cause::Unknown), nodes }
+        Subject::new(causes.find(|cause| cause.kind() == kind).unwrap_or(Cause::Unknown), nodes)
     }
 
     /// Why the two subjects are one incident. Returns `None` if they are separate incidents.
     pub fn likeness(self, other: Subject<'_>) -> Option<Likeness> {
+        if self.project != other.project {
+            return None;
+        }
         if !self.may_share_nodes(other) {
             let has_spread = self.cause == other.cause && self.cause.is(Property::ShownJoined);
             return has_spread.then_some(Likeness::Spread);

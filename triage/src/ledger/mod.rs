@@ -75,7 +75,7 @@ pub struct Incident {
     pub command: Option<String>,
     /// Whether an operator must act, because no recovery daemon will end the incident.
     pub needs_operator: bool,
-    /// For how long the incident has needed an operator.
+    /// For how long the incident has needed a person.
     #[serde(skip)]
     pub waited_ms: u64,
     /// Whether this round's detectors have found the incident. If not, it is remembered or adopted.
@@ -87,6 +87,13 @@ pub struct Incident {
     /// The incident's description for people, which is unrelated to [`Accounts`]. `impact`, `instruction` and `command`
     /// repeat parts of it for programs of earlier releases.
     pub account: Account,
+}
+
+impl Incident {
+    /// Whether somebody must be told. A red project is for its developers, and so needs no operator.
+    pub fn needs_person(&self) -> bool {
+        self.needs_operator || self.finding.project().is_some()
+    }
 }
 
 /// What an incident's sentences say, as fields for other programs. A monitor up to 0.2.0 sends none.
@@ -252,10 +259,11 @@ impl Ledger {
 
     /// Makes sure that each stored incident has an entry. The storage decides whether the incident has ended.
     fn apply_stored(&mut self, stored: &[Stored], at: Timestamp) {
-        for Stored { id, cause, nodes, end } in stored {
+        for Stored { id, cause, nodes, project, end } in stored {
             if self.is_unused_id(id) {
                 let shown_at = end.map_or(at, |end| end.at);
-                self.entries.push(Entry::new(id.clone(), Subject { cause: *cause, nodes }, shown_at));
+                let subject = Subject { cause: *cause, nodes, project: project.as_deref() };
+                self.entries.push(Entry::new(id.clone(), subject, shown_at));
             }
             for entry in self.entries.iter_mut().filter(|entry| entry.id == *id) {
                 entry.end = *end;

@@ -44,8 +44,7 @@ fn view(bend: impl FnMut(&mut Answers)) -> ClusterView {
 }
 
 fn claim(source: Source, id: &str, cause: Cause, state: RepairState) -> Claim {
-    let named =
-        Claim::identifying(source, Some(&id.to_owned()), Subject { cause, nodes: &["node-3".into()] });
+    let named = Claim::identifying(source, Some(&id.to_owned()), Subject::new(cause, &["node-3".into()]));
     Claim { state, instruction: "Do this.".into(), ..named }
 }
 
@@ -69,7 +68,7 @@ fn an_incident_keeps_its_id_when_it_is_renamed_spreads_or_flickers() {
 #[test]
 fn a_plan_follows_its_node_into_the_incident_that_another_node_has_opened() {
     let mut book = Book::new(Role::Daemon);
-    let plan = Claim::identifying(Source::Plan, None, Subject { cause: Crashed, nodes: &["node-3".into()] });
+    let plan = Claim::identifying(Source::Plan, None, Subject::new(Crashed, &["node-3".into()]));
     book.accounts.claims = vec![plan.clone()];
     book.view = view(|answers| _ = answers.kill(1).kill(3));
 
@@ -87,7 +86,8 @@ fn a_fault_after_a_verified_repair_is_a_new_incident() {
     let id = book.one(Crashed).id.unwrap();
     book.rounds(1, &[]);
     let end = Some(End { at: book.view.at, is_repaired: true });
-    book.accounts.stored = vec![Stored { id: id.clone(), cause: Crashed, nodes: vec!["node-3".into()], end }];
+    book.accounts.stored =
+        vec![Stored { id: id.clone(), cause: Crashed, nodes: vec!["node-3".into()], project: None, end }];
     assert_ne!(book.one(Crashed).id.unwrap(), id);
 }
 
@@ -248,7 +248,8 @@ fn an_incident_is_reopened_when_it_is_back_or_outlasts_its_repair() {
     assert_eq!(book.rounds(1, &found).reopened, [id.as_str()]);
 
     let end = Some(End { at: book.view.at, is_repaired: true });
-    book.accounts.stored = vec![Stored { id: id.clone(), cause: Crashed, nodes: vec!["node-3".into()], end }];
+    book.accounts.stored =
+        vec![Stored { id: id.clone(), cause: Crashed, nodes: vec!["node-3".into()], project: None, end }];
     assert!(book.rounds(5, &found).reopened.is_empty());
     assert_eq!(book.rounds(1, &found).reopened, [id]);
 }
@@ -259,7 +260,7 @@ fn hosts_that_return_one_by_one_do_not_reopen_the_earlier_incident_of_the_last()
     book.rounds(1, &[(Unreachable, "node-1")]);
     book.ledger.entries.push(Entry::new(
         "earlier".into(),
-        Subject { cause: Unreachable, nodes: &["node-3".into()] },
+        Subject::new(Unreachable, &["node-3".into()]),
         book.view.at,
     ));
     book.ledger.entries[1].end = Some(End { at: book.view.at, is_repaired: false });

@@ -110,6 +110,11 @@ pub struct IncidentSummary {
 }
 
 impl IncidentSummary {
+    /// The project, if the incident is about one whose runs stay red.
+    pub fn project(&self) -> Option<&str> {
+        self.account.as_ref()?.project.as_deref()
+    }
+
     /// The incident's description for people. A monitor of an earlier release sends none, so it is then built from the
     /// other fields.
     pub fn account(&self) -> Account {
@@ -175,8 +180,11 @@ impl Verdict {
     /// Whether an operator is needed: the state of the service is unknown, or service or work has stopped without an
     /// incident that explains it, or an incident asks for an operator.
     pub fn needs_operator(&self) -> bool {
-        let mut incidents =
-            self.incidents.iter().filter(|incident| incident.severity > Severity::Info).peekable();
+        let mut incidents = self
+            .incidents
+            .iter()
+            .filter(|incident| incident.severity > Severity::Info && incident.project().is_none())
+            .peekable();
         let is_unexplained =
             (self.service.is_out() || self.service.work_stalled) && incidents.peek().is_none();
         self.service.state == ServiceState::Unknown || is_unexplained || incidents.any(|i| i.needs_operator)

@@ -17,6 +17,9 @@ pub fn section(kind: FaultKind, cause: Option<Cause>, reason: Option<Reason>) ->
     specific.unwrap_or(section_of_kind(kind))
 }
 
+/// The section about a project whose runs stay red.
+pub const RED_PROJECT: &str = "HoldfastProjectRed";
+
 /// The link to a section of the runbooks at the address `page`.
 pub fn link(page: &str, section: &str) -> String {
     format!("{page}#{}", section.to_lowercase())

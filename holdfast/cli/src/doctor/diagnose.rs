@@ -158,9 +158,13 @@ fn incident_complaint(incident: &IncidentSummary, view: &ClusterView) -> Complai
 
 /// Returns the severity of the complaint about an incident.
 ///
-/// It is the incident's own severity, with one exception. If one of the incident's nodes gives no report, that is a
-/// fault, unless the node was stopped or is not a member.
+/// It is the incident's own severity, with two exceptions. A red project is no problem of the cluster. And if one of the
+/// incident's nodes gives no report, that is a fault, unless the node was stopped or is not a member.
 fn incident_severity(incident: &IncidentSummary, cause: Option<Cause>, view: &ClusterView) -> Severity {
+    if incident.project().is_some() {
+        return Severity::Note;
+    }
+
     let has_silent_node = incident.nodes.iter().any(|node| view.report_of(node).is_none());
     let is_silence_expected = matches!(cause, Some(Cause::Stopped | Cause::NotMember));
     if has_silent_node && !is_silence_expected {

@@ -140,7 +140,7 @@ metrics! {
     TASKS_EXPIRED = Counter "holdfast.tasks.expired" "{lease}" [] "Leases ended because their worker stopped responding or the time limit passed.";
     RUNS_RUNNING = Gauge "holdfast.runs.running" "{run}" [] "Runs that have not ended.";
     RUNS_ENDED = Counter "holdfast.runs.ended" "{run}" ["state"] "Runs that have ended, by state: finished, cancelled.";
-    RUNS_JUDGED = Counter "holdfast.runs.judged" "{run}" ["outcome"] "Runs that ended while this node led, by outcome: verdict (green or red), no_verdict. Runs that their users cancel are left out. Sum it over the nodes.";
+    RUNS_JUDGED = Counter "holdfast.runs.judged" "{run}" ["outcome"] "Runs that ended while this node led, by outcome: verdict (green or red), no_verdict. A cancelled run counts only if it was far beyond its usual time. Sum it over the nodes.";
     TESTS = Counter "holdfast.tests" "{test}" ["outcome"] "Verdicts of tests by outcome: passed, failed, error (it could not be run), skipped, flaky (it failed first and passed when it ran again).";
     TASK_QUEUE_WAIT = Histogram "holdfast.task.queue.wait" "s" ["type"] "From submission or retry time to assignment.", WORK;
     TASK_RUN_TIME = Histogram "holdfast.task.run.time" "s" ["type"] "From assignment to the accepted result.", WORK;
@@ -211,6 +211,7 @@ metrics! {
     MONITOR_PROTECTION = Gauge "holdfast.monitor.protection" "{answer}" ["question", "answer"] "1 for the present answer (yes, no, not_set_up, unknown) to each question: restart, alerting, restore, expiry, agreement.";
     MONITOR_VERDICT = Gauge "holdfast.monitor.verdict" "{verdict}" ["state", "headline", "next_step"] "The headline and the next step, as pages and commands give them; 1 if an operator is needed.";
     MONITOR_OPEN_INCIDENT = Gauge "holdfast.monitor.open_incident" "{incident}" ["id", "kind", "cause", "nodes", "severity", "stops_service", "summary", "impact", "repair", "instruction"] "Each open incident: 1 if it needs an operator, 0 while a recovery daemon has it in hand.";
+    MONITOR_RED_PROJECT = Gauge "holdfast.monitor.red_project" "{project}" ["project", "id", "summary", "evidence", "instruction"] "1 for each project whose runs stay red, with the texts of its alert. Such an incident is in no other metric about incidents.";
     MONITOR_SERVICE_SECONDS = Counter "holdfast.monitor.service.seconds" "{second}" ["state"] "Time in each state that clients experience. Time in which the monitor did not look is unknown.";
     MONITOR_ROUND_DURATION = Histogram "holdfast.monitor.round.duration" "s" [] "Time of one round over all nodes.", LATENCY;
     MONITOR_NODES = Gauge "holdfast.monitor.nodes" "{node}" ["state"] "Nodes by what the monitor knows of them: reporting, unknown, down.";

@@ -12,6 +12,7 @@ pub fn alert(id: &str, asks_since_ms: Option<u64>) -> Alert {
         cause: Some(Cause::Hung),
         is_explained: false,
         is_remembered: false,
+        project: None,
         kind: "deadlock".into(),
         title: "not responding".into(),
         nodes: vec![format!("n-{id}")],
@@ -430,4 +431,32 @@ fn an_alert_that_changes_its_kind_is_over_only_for_the_nodes_that_have_recovered
 
     let sent = mirrored(&mut outbox, &crashed, 20);
     assert_eq!(sent, ["n-a critical fires", "n-a critical continues", "n-b critical is over"]);
+}
+
+#[test]
+fn each_red_project_has_an_alert_of_its_own_that_no_inhibition_takes_for_a_fault() {
+    let of_work = |id: &str, project: Option<&str>| Alert {
+        cause: Some(Cause::RunsFailing),
+        kind: "unplaceable_tasks".into(),
+        nodes: Vec::new(),
+        project: project.map(str::to_owned),
+        severity: Severity::Warning,
+        ..alert(id, Some(1_000))
+    };
+    let mut outbox = Outbox::default();
+    chat(&mut outbox, &[of_work("a", Some("shop"))], 11);
+
+    let news = outbox.update(
+        &[of_work("b", Some("api")), of_work("c", None)],
+        Audience::Mirror,
+        |_| Turn::Own,
+        12_000,
+    );
+
+    let sent = to_alertmanager(&news, &BTreeMap::new(), &Links::default(), 12);
+    assert_eq!(
+        sent[0]["labels"],
+        json!({"alertname": "HoldfastProjectRed", "project": "api", "severity": "warning"})
+    );
+    assert_eq!(sent[1]["labels"]["alertname"], "HoldfastNeedsOperator");
 }

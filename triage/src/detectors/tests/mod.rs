@@ -15,6 +15,7 @@ mod on_purpose;
 mod past;
 mod process_crash;
 mod resource_exhaustion;
+mod shared_harm;
 mod slow_follower;
 mod split_brain;
 mod stalled_start;

@@ -6,7 +6,7 @@ use crate::{Cause, Incident};
 use serde_json::{Value, json};
 
 /// The incidents while the leader, node-2, reports these facts and this health of work.
-fn incidents(facts: Value, work: Value) -> Vec<Incident> {
+pub(super) fn incidents(facts: Value, work: Value) -> Vec<Incident> {
     let (view, findings) = Scene::new(3).rounds(3, |answers| {
         answers.0[1].facts = serde_json::from_value(facts.clone()).unwrap();
         answers.0[1].stated.get_or_insert_default().work = serde_json::from_value(work.clone()).unwrap();
@@ -14,7 +14,7 @@ fn incidents(facts: Value, work: Value) -> Vec<Incident> {
     crate::diagnose(&view, findings)
 }
 
-fn only(mut incidents: Vec<Incident>) -> Incident {
+pub(super) fn only(mut incidents: Vec<Incident>) -> Incident {
     assert_eq!(incidents.len(), 1, "{incidents:?}");
     incidents.remove(0)
 }
@@ -54,7 +54,7 @@ fn a_series_of_crashes_is_shown_through_the_next_crash() {
 #[test]
 fn a_single_crash_is_another_incident_than_the_series() {
     let nodes = ["node-2".to_owned()];
-    let subject = |cause| crate::ledger::identity::Subject { cause, nodes: &nodes };
+    let subject = |cause| crate::ledger::identity::Subject::new(cause, &nodes);
 
     assert_eq!(subject(Cause::KeepsCrashing).likeness(subject(Cause::Crashed)), None);
     assert!(!Cause::Crashed.explains(Cause::KeepsCrashing) && !Cause::KeepsCrashing.explains(Cause::Crashed));

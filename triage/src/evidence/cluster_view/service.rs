@@ -145,11 +145,12 @@ impl ServiceHealth {
     /// finding for each incident, the gravest first.
     pub fn note_findings<'a>(&mut self, findings: impl IntoIterator<Item = &'a Finding>) {
         let affects_runs = |finding: &&Finding| {
-            let is_client_refused =
-                finding.condition_reason() == Some(program::condition::Reason::ClientRefused.as_str());
+            use program::condition::Reason::{self, ClientRefused, HandshakeFails, WorkerRefused};
+            let reason = finding.condition_reason().and_then(Reason::parse);
+            let is_caller_refused = matches!(reason, Some(ClientRefused | WorkerRefused | HandshakeFails));
             let is_address_blocked = finding.cause == crate::Cause::ClientPath && finding.nodes.is_empty();
             finding.severity > Severity::Info
-                && (finding.cause.is(Property::AffectsRuns) || is_client_refused || is_address_blocked)
+                && (finding.cause.is(Property::AffectsRuns) || is_caller_refused || is_address_blocked)
         };
         let Some(finding) = findings.into_iter().find(affects_runs) else { return };
 

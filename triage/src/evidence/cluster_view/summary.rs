@@ -29,7 +29,10 @@ pub(super) fn judge(view: &ClusterView, findings: &[Finding]) -> (String, Severi
         severity = Severity::Critical;
     }
 
-    for finding in findings.iter().filter(|finding| finding.severity > Severity::Info) {
+    // A red project says nothing about the cluster's health.
+    for finding in
+        findings.iter().filter(|finding| finding.severity > Severity::Info && finding.project().is_none())
+    {
         severity = severity.max(finding.severity);
         if !is_already_mentioned(finding, &sentence) {
             sentence.push_str("; ");

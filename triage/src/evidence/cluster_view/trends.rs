@@ -2,7 +2,7 @@
 
 use super::ClusterView;
 use crate::Cause;
-use api::outcome::{Outcome, Scope, Setback};
+use api::outcome::{Outcome, RedProject, Scope, Setback};
 use api::past::{CrashingWorker, LostCapacity, StarvedRun, WorkTrends};
 use std::collections::BTreeSet;
 
@@ -29,22 +29,40 @@ impl ClusterView {
         self.trends().map_or(&[], |trends| &trends.starved_runs)
     }
 
+    pub(crate) fn red_projects(&self) -> &[RedProject] {
+        self.trends().map_or(&[], |trends| &trends.red_projects)
+    }
+
+    pub(crate) fn red_project(&self, project: &str) -> Option<&RedProject> {
+        self.red_projects().iter().find(|red| red.project == project)
+    }
+
+    /// Whether the busy workers have finished nothing for far too long, and that holds up more than private work.
+    pub(crate) fn is_stall_overdue(&self) -> bool {
+        self.trends().is_some_and(|trends| trends.is_stall_overdue)
+    }
+
+    /// The lost workers that could run waiting tasks which no other worker can.
+    pub(crate) fn missed_workers(&self) -> &[String] {
+        let spokesman = self.work.as_ref().and_then(|work| self.node(&work.from));
+        spokesman.map_or(&[], |node| &node.facts.missed_workers)
+    }
+
     /// The setbacks that have this cause as their label, the worst first.
     pub(crate) fn setbacks(&self, cause: Cause) -> impl Iterator<Item = &Setback> {
         let all = self.trends().into_iter().flat_map(|trends| &trends.setbacks);
         all.filter(move |setback| self.label_of(setback) == cause)
     }
 
-    /// Whether every worker that does worse than its peers is one that keeps crashing.
-    pub(crate) fn crashes_explain_bad_workers(&self) -> bool {
-        self.bad_worker_ids().all(|id| self.crashing_workers().iter().any(|worker| worker.worker_id == *id))
-    }
-
-    /// The workers that the leader lists as bad, and those that are at fault for a setback.
-    pub(crate) fn bad_worker_ids(&self) -> impl Iterator<Item = &String> {
-        let listed = self.work_health().into_iter().flat_map(|work| &work.bad_workers);
-        let at_fault = self.setbacks(Cause::BadWorker).flat_map(|setback| &setback.names);
-        listed.map(|bad| &bad.worker_id).chain(at_fault)
+    /// The workers that an incident with this cause names, which is `BadWorker` or `WorkersDiffer`.
+    pub(crate) fn workers_named_by(&self, cause: Cause) -> impl Iterator<Item = &String> {
+        let listed = self
+            .work_health()
+            .filter(|_| cause == Cause::BadWorker)
+            .into_iter()
+            .flat_map(|work| &work.bad_workers);
+        let with_setback = self.setbacks(cause).flat_map(|setback| &setback.names);
+        listed.map(|bad| &bad.worker_id).chain(with_setback)
     }
 
     fn label_of(&self, setback: &Setback) -> Cause {
