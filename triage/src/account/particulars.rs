@@ -22,6 +22,10 @@ pub(super) fn wording(situation: &Situation<'_>) -> Option<Wording> {
         Cause::ClientPath => path_from_monitor(situation),
         Cause::DiskStalled => stalled_disk(finding, view),
         Cause::Expiring => first_expiry(finding),
+        Cause::ForgottenVoter => Some(Wording {
+            no_repair: Some("only an operator knows whether the node is gone for good".into()),
+            ..Wording::default()
+        }),
         _ => None,
     }
 }
