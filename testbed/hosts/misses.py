@@ -25,7 +25,7 @@ class Failure(StrEnum):
     OMISSION = "omission"
     # A good commit is red, or a healthy test is called flaky.
     WRONG_RED = "wrong red"
-    # The headline keeps changing under a fault that does not.
+    # The headline or a note keeps changing under a fault that does not.
     FLAPPING = "flapping"
     # The service, the runs or the calm do not return.
     NO_RECOVERY = "no recovery"

@@ -26,7 +26,7 @@ OTHER_ROWS = {
     Failure.LATE: "Shown or sent late",
     Failure.OMISSION: "Something left out",
     Failure.WRONG_RED: "Wrong reds or flaky tests",
-    Failure.FLAPPING: "Flapping headlines",
+    Failure.FLAPPING: "Flapping headlines or notes",
     Failure.NO_RECOVERY: "No recovery",
     Failure.BROKEN_TRIAL: "Not judged, because the trial broke",
 }

@@ -3,6 +3,7 @@
 import math
 import re
 from itertools import pairwise
+from typing import Any
 
 from .accounts import facts_of, heading_of, words_of, workers_in
 from .evidence import Evidence
@@ -95,14 +96,22 @@ def steadiness_misses(evidence: Evidence) -> list[Miss]:
 
     readings = evidence.readings()
     flips = sum(a != b for a, b in pairwise(stance_of(reading.headline) for reading in readings))
-    is_open = [any(evidence.is_about(fault, i) for i in evidence.shown(reading)) for reading in readings]
-    closings = sum(before and not after for before, after in pairwise(is_open))
+
+    def closings_among(listed: list[list[dict[str, Any]]]) -> int:
+        is_open = [any(evidence.is_about(fault, incident) for incident in incidents) for incidents in listed]
+        return sum(before and not after for before, after in pairwise(is_open))
+
+    closings = closings_among([reading.incidents for reading in readings])
+    disappearances = closings_among([evidence.shown(reading) for reading in readings])
 
     misses = []
     if flips > MOST_FLIPS:
         misses.append(Miss(Failure.FLAPPING, f"the headline flips {flips} times"))
     if closings:
         misses.append(Miss(Failure.FALSE_ALL_CLEAR, f"the incident closes {closings} times while the fault lasts"))
+    elif disappearances:
+        # A note has alarmed nobody, so its end is no all-clear.
+        misses.append(Miss(Failure.FLAPPING, f"the note disappears {disappearances} times while the fault lasts"))
     for receiver, told in ("the webhook", evidence.users.pages), ("Alertmanager", evidence.users.alerts):
         if any(one["status"] == "resolved" and one["at"] < evidence.removed_at for one in told):
             misses.append(Miss(Failure.FALSE_ALL_CLEAR, f"{receiver} gets an all-clear while the fault lasts"))

@@ -194,6 +194,11 @@ class Incidents(unittest.TestCase):
 
         self.assertRegex(misses_of(evidence), "flips 8 times; .* closes 4 times .* all-clear")
 
+    def test_a_note_that_disappears_is_no_all_clear(self) -> None:
+        evidence = trial_of("worker MTU wrong", "worker-2")
+        evidence.users.readings[50].notes.append(incident("worker-2", severity="info"))
+        self.assertEqual(failures(symptom_misses(evidence)), [Failure.FLAPPING])
+
     def test_losing_all_workers_is_critical_and_not_the_tasks_fault(self) -> None:
         mild = incident("No worker fits", instruction="Cancel the tasks.")
         self.assertRegex(misses_of(trial_of("proxy pushed", "cluster", mild)), "'Cancel the'; nothing is critical")
