@@ -232,8 +232,13 @@ pub(super) fn allows_hold(runs: &Runs, worker_id: &str) -> bool {
             part.failures.iter().any(|failure| own_part.failures.iter().any(|it| it.shape == failure.shape));
         has_same_error || (part.trouble().is_some() && own_part.trouble().is_some())
     };
+
+    // A new process that fails at once would empty the queue before its peers have a result. So they need none.
+    let has_done_well =
+        own.iter().any(|it| !it.is_bad && process_of(&it.part.worker) == process_of(&own_part.worker));
     let others = runs[latest].parts.values().filter(|part| part.worker.worker_id != worker_id);
-    let compared = others.filter(|part| part.has_results || fails_alike(part));
+    let compared =
+        others.filter(|part| part.has_results || fails_alike(part) || (!has_done_well && part.is_useful()));
     let peers =
         Vec::from_iter(compared.map(|part| Occasion::new(latest, &runs[latest], part, fails_alike(part))));
     let peers = Vec::from_iter(&peers);

@@ -185,8 +185,8 @@ impl Outcomes {
         &self.red_projects
     }
 
-    /// After how long without a finished task busy workers count as stuck. `None` if no task has finished lately.
-    pub fn overdue_stall_ms(&self) -> Option<u64> {
+    /// After how long without a finished task busy workers count as stuck.
+    pub fn overdue_stall_ms(&self) -> u64 {
         self.tasks.overdue_stall_ms()
     }
 

@@ -18,6 +18,8 @@ use std::sync::Arc;
 const MAX_PROJECTS: usize = 8;
 /// A project is forgotten after this long without a red run. That outlasts a weekend.
 const STALE_MS: u64 = 3 * 24 * 3_600_000;
+/// How many commits in a row may lack the suite that was red.
+const MAX_UNDECIDED_COMMITS: usize = 3;
 const SHOWN_COMMIT_CHARS: usize = 10;
 
 /// A test run that ended green or red.
@@ -63,7 +65,7 @@ pub(super) fn find(
         if streak.len() >= MIN_RUNS && now_ms < latest.ended_ms + STALE_MS {
             let run = by_id.get(latest.spec.run_id.as_str()).copied();
             let errors = run.map(error_keys).unwrap_or_default();
-            found.push((describe_branch(project, &branch, streak, run), errors));
+            found.push((describe_branch(project, &branch, &streak, run), errors));
         }
     }
 
@@ -128,17 +130,34 @@ fn main_branches<'a>(
 }
 
 /// The red commits at the end of a branch.
-fn red_streak<'a, 'b>(mut commits: &'a [Commit<'b>]) -> &'a [Commit<'b>] {
-    // A quick suite's green run does not mend the branch while the suite that was red has yet to report.
-    if let [.., previous, newest] = commits {
-        let awaits_suite = previous.red_runs().any(|red| !newest.suites.contains_key(&*red.spec.name));
-        if awaits_suite && !newest.is_red() {
-            commits = &commits[..commits.len() - 1];
+///
+/// A quick suite's green run does not mend the branch while the suite that was red has yet to report, or was cancelled.
+/// That holds only for a suite that tests most commits, and only for a few commits, since it may have been renamed.
+fn red_streak<'a, 'b>(commits: &'a [Commit<'b>]) -> Vec<&'a Commit<'b>> {
+    let mut commits_by_suite: BTreeMap<&str, usize> = BTreeMap::new();
+    for suite in commits.iter().flat_map(|commit| commit.suites.keys()) {
+        *commits_by_suite.entry(suite).or_default() += 1;
+    }
+    let is_regular = |suite: &str| 2 * commits_by_suite[suite] > commits.len();
+
+    let mut streak: Vec<&Commit> = Vec::new();
+    let mut undecided_commits = 0;
+    for commit in commits {
+        if commit.is_red() {
+            streak.push(commit);
+            undecided_commits = 0;
+            continue;
+        }
+
+        let mut red_suites =
+            streak.last().into_iter().flat_map(|last| last.red_runs()).map(|red| &*red.spec.name);
+        let awaits_suite = red_suites.any(|suite| is_regular(suite) && !commit.suites.contains_key(suite));
+        undecided_commits += 1;
+        if !awaits_suite || undecided_commits > MAX_UNDECIDED_COMMITS {
+            streak.clear();
         }
     }
-
-    let red_commits = commits.iter().rev().take_while(|commit| commit.is_red()).count();
-    &commits[commits.len() - red_commits..]
+    streak
 }
 
 fn error_keys(run: &Run) -> BTreeSet<u64> {
@@ -146,7 +165,7 @@ fn error_keys(run: &Run) -> BTreeSet<u64> {
 }
 
 /// `latest` is the newest red run of the `streak`, if this node remembers its tests.
-fn describe_branch(project: &str, branch: &str, streak: &[Commit], latest: Option<&Run>) -> RedProject {
+fn describe_branch(project: &str, branch: &str, streak: &[&Commit], latest: Option<&Run>) -> RedProject {
     let branch = one_line(branch, MAX_PROJECT_CHARS);
     let first_run = streak[0].red_runs().next().map_or(0, |verdict| verdict.number);
     let commit = short(streak[0].hash);

@@ -316,7 +316,8 @@ impl Run {
         is_far_beyond.then_some(Pace { took_ms, usual_ms })
     }
 
-    /// The median time of the latest green runs with the same options. Without one, the project's longest counts.
+    /// The median time of the latest green runs with the same options. Options may name a job, so without
+    /// such a run, the longest one counts that has the same starter and pool.
     fn usual_ms(&self, earlier: &[Run]) -> Option<u64> {
         let is_green_of_project =
             |run: &&Run| run.end == Some(End::Green) && run.has_project_of(&self.origin);
@@ -328,7 +329,11 @@ impl Run {
         times_ms.sort_unstable();
 
         let median_ms = times_ms.get(times_ms.len() / 2).copied();
-        median_ms.or_else(|| green.map(took_ms).max())
+        let is_similar = |run: &&Run| {
+            run.origin.provenance.starter == self.origin.provenance.starter
+                && run.origin.pool == self.origin.pool
+        };
+        median_ms.or_else(|| green.filter(is_similar).map(took_ms).max())
     }
 }
 

@@ -33,6 +33,8 @@ const MAX_WAVE_RUNS: usize = 8;
 /// Busy workers are stuck if they finish nothing for this long, and for this many times as long as the longest task.
 const MIN_STUCK_MS: u64 = 60_000;
 const STUCK_FACTOR: u64 = 2;
+/// How long a task may take, until the first one has finished.
+const ASSUMED_LONGEST_MS: u64 = 15 * 60_000;
 /// The longest task is remembered for a week, so that a nightly or weekly job counts as usual.
 const LONGEST_MEMORY_MS: u64 = 8 * 24 * 3_600_000;
 
@@ -120,8 +122,9 @@ impl Tasks {
         }
     }
 
-    pub(super) fn overdue_stall_ms(&self) -> Option<u64> {
-        Some(MIN_STUCK_MS.max(STUCK_FACTOR * self.longest?.took_ms))
+    pub(super) fn overdue_stall_ms(&self) -> u64 {
+        let longest_ms = self.longest.map_or(ASSUMED_LONGEST_MS, |longest| longest.took_ms);
+        MIN_STUCK_MS.max(STUCK_FACTOR * longest_ms)
     }
 
     fn follow_wave(&mut self, attempt: &Attempt, task: &SampledTask) {

@@ -122,7 +122,7 @@ fn describe(current: &[usize], runs: &[Run], hangs: &Hangs) -> Option<Setback> {
     Some(setback)
 }
 
-/// The worst harm of an episode. It does not ease while the episode lasts, because that would read as an all-clear.
+/// The worst harm of an episode. CI's first verdict does not ease it, because that would read as an all-clear.
 fn harm_of(episode: &[&Run]) -> Harm {
     let is_shared = |runs: &[&Run]| {
         let spoiled = runs.iter().filter(|run| lacks_verdict(run));
@@ -134,7 +134,14 @@ fn harm_of(episode: &[&Run]) -> Harm {
         runs.iter().all(|run| lacks_verdict(run)) && (hits_ci || hits_several) && is_shared(runs)
     };
 
-    if episode.windows(MIN_RUNS).any(blocks_ci_or_several) {
+    // CI's verdicts may lie between the runs of people who get none.
+    let gets_no_verdict = |run: &&Run| {
+        let mut of_client = episode.iter().filter(|other| other.has_client_of(&run.origin));
+        !is_in_ci(run) && of_client.all(|other| lacks_verdict(other))
+    };
+    let of_blocked_people = Vec::from_iter(episode.iter().copied().filter(gets_no_verdict));
+
+    if episode.windows(MIN_RUNS).chain(of_blocked_people.windows(MIN_RUNS)).any(blocks_ci_or_several) {
         Harm::Blocking
     } else if is_shared(episode) {
         Harm::Shared

@@ -273,15 +273,25 @@ fn a_commit_that_breaks_on_one_pool_is_reported_and_holds_nobody_however_many_te
 }
 
 #[test]
-fn a_worker_that_fails_what_its_equals_pass_is_held_however_many_tests_that_is() {
+fn a_worker_that_fails_many_tests_that_its_equals_pass_is_held() {
     for broken_tests in [12, 18, 36] {
         let mut team = after_a_green_run(THREE);
 
-        team.run(5, |it| fails_if(it.worker == "b" && it.test < broken_tests, "the lock is taken"));
+        team.run(8, |it| fails_if(it.worker == "b" && it.test < broken_tests, "the lock is taken"));
 
         assert!(only(&team).is_fault);
         assert_eq!(verdicts_on(team), ["b bad, held"], "{broken_tests} tests");
     }
+}
+
+#[test]
+fn a_few_tests_that_break_on_a_worker_without_a_label_for_its_difference_hold_nobody() {
+    let mut team = after_a_green_run(THREE);
+
+    team.run(20, |it| fails_if(it.worker == "b" && it.test < 6, "no such system call"));
+
+    assert_eq!(only(&team).harm, Harm::Shared);
+    assert_eq!(verdicts_on(team), [""; 0]);
 }
 
 #[test]

@@ -121,7 +121,7 @@ impl Dispatch {
         published.setbacks = setbacks;
         published.red_projects = outcomes.red_projects().to_vec();
         published.failing_tasks = failing_tasks;
-        published.overdue_stall_ms = outcomes.overdue_stall_ms();
+        published.overdue_stall_ms = Some(outcomes.overdue_stall_ms());
         published.workers = workers;
         if counts_runs {
             published.totals.with_verdict += ended.with_verdict;

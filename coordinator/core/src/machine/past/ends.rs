@@ -110,11 +110,14 @@ impl Machine {
         present.map(|worker| worker.id().to_owned()).collect()
     }
 
-    /// Whether this worker is lost, stopped or forgotten. Without an id, whether any worker is, or none is registered.
+    /// Whether this worker is lost, stopped or forgotten. Without an id, whether any is lost, or none is registered.
     pub fn misses_worker(&self, worker_id: Option<&str>) -> bool {
         match worker_id {
             Some(id) => self.workers.get(id).is_none_or(|worker| worker.standing.is_gone()),
-            None => self.workers.is_empty() || self.workers.values().any(|worker| worker.standing.is_gone()),
+            None => {
+                self.workers.is_empty()
+                    || self.workers.values().any(|worker| worker.standing == WorkerStatus::Lost)
+            }
         }
     }
 

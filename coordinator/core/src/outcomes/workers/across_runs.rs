@@ -17,6 +17,8 @@ const COMPARED_RUNS: usize = 20;
 const MAX_GROUPS: usize = 16;
 /// Every flaky test is compared after every run, so a difference between workers must be this unlikely by chance.
 const TESTS_DIFFER_BELOW: f64 = 1e-6;
+/// A worker fails a large share of its tests if it fails one in this many.
+const MIN_FAILED_ONE_IN: u64 = 4;
 /// A dead worker answers nothing until it is declared lost, which takes less than this.
 const UNANSWERED_MS: u64 = api::worker::WORKER_LOST_MS + 5_000;
 
@@ -264,9 +266,11 @@ fn conclude(
     let has_same_members = |earlier: &&Finding| members.keys().all(|id| earlier.members.contains(*id));
     let earlier_ground = earlier.filter(has_same_members).and_then(|earlier| earlier.ground);
     let is_broken_from_start = comparison.is_broken_from_start(symptom);
-    let singled_out =
-        grounds::is_singled_out(&bad, &comparison.peers, symptom.runs).then_some(Ground::SingledOut);
-    let ground = earlier_ground.max(grounds::find(&bad, symptom.runs)).or(singled_out);
+    let is_singled_out = (is_broken_from_start || fails_much_of_its_work(&bad))
+        && grounds::is_singled_out(&bad, &comparison.peers, symptom.runs);
+    let ground = earlier_ground
+        .max(grounds::find(&bad, symptom.runs))
+        .or(is_singled_out.then_some(Ground::SingledOut));
     let may_be_coincidence = earlier.is_some_and(|earlier| earlier.may_be_coincidence)
         || grounds::may_be_coincidence(&bad, &comparison.peers, symptom.runs);
 
@@ -322,6 +326,18 @@ fn conclude(
         may_be_coincidence,
         is_provisional: is_broken_from_start && runs_of(&bad).len() < MIN_RUNS,
     })
+}
+
+/// Workers with equal labels may still differ, and a commit can break a few tests on one of them. So being singled out
+/// counts against a worker with a good past only if many tests fail, and a large share.
+fn fails_much_of_its_work(bad: &[&Occasion]) -> bool {
+    let failures = || bad.iter().flat_map(|occasion| &occasion.failures).filter(|failure| !failure.is_rerun);
+    let tests = BTreeSet::from_iter(failures().map(|failure| failure.test));
+    let all_results: u64 = bad.iter().map(|occasion| occasion.part.timed_tests).sum();
+
+    let gives_no_results = all_results == 0;
+    gives_no_results
+        || (tests.len() >= MANY_TESTS && MIN_FAILED_ONE_IN * failures().count() as u64 >= all_results)
 }
 
 /// Workers that have been of no use in three runs are shared harm, whoever is to blame.

@@ -81,7 +81,7 @@ fn neither_another_suite_nor_an_earlier_commit_nor_a_persons_run_mends_the_branc
     team.run(3, new_mistake);
 
     team.suite = "lint";
-    team.run(1, green);
+    team.run(2, green);
     assert!(red_project(&team).is_some());
 
     team.suite = "";
@@ -214,6 +214,38 @@ fn peoples_green_runs_do_not_hide_that_ci_gets_no_verdict() {
 }
 
 #[test]
+fn cis_green_runs_do_not_hide_that_people_get_no_verdict() {
+    let mut team = with_ci_on_main();
+
+    for user in ["ann", "bob", "cem"] {
+        team.user = "ci";
+        team.labels = CI_ON_MAIN.into();
+        team.run(1, green);
+
+        team.user = user;
+        team.labels = "starter=person".into();
+        declined_everywhere(&mut team, 1);
+    }
+
+    assert_eq!(only(&team).harm, Harm::Blocking);
+}
+
+#[test]
+fn a_persons_quick_run_says_nothing_of_the_usual_time_in_ci() {
+    let mut team = Team::of(THREE);
+    team.labels = "starter=person".into();
+    team.run(1, green);
+
+    team.labels = CI_ON_MAIN.into();
+    team.options = 1;
+    team.cancelled_after = Some(9);
+    team.run_ms = 60_000;
+    team.run(3, green);
+
+    assert_eq!(team.setbacks(), []);
+}
+
+#[test]
 fn a_cancelled_run_counts_only_far_beyond_its_usual_time() {
     for (run_ms, expected) in [(4_000, None), (12_000, None), (50_000, Some(Harm::Blocking))] {
         let mut team = with_ci_on_main();
@@ -287,14 +319,14 @@ fn failing_shell_tasks_of_one_run_or_one_person_are_not_shared() {
 #[test]
 fn a_stall_is_overdue_beyond_the_longest_recent_task_and_shared_once_others_wait() {
     let mut farm = Farm::of(THREE);
-    assert_eq!(farm.outcomes.overdue_stall_ms(), None);
+    assert_eq!(farm.outcomes.overdue_stall_ms(), 30 * 60_000);
 
     farm.run(2, 1, |_, _| End::Pass(200));
-    assert_eq!(farm.outcomes.overdue_stall_ms(), Some(60_000));
+    assert_eq!(farm.outcomes.overdue_stall_ms(), 60_000);
 
     farm.submit(1);
     farm.run(101, 0, |_, _| End::Pass(100_000));
-    assert_eq!(farm.outcomes.overdue_stall_ms(), Some(200_000));
+    assert_eq!(farm.outcomes.overdue_stall_ms(), 200_000);
 
     start_shell_run(&mut farm, "run=1", "person");
     farm.submit(10);
