@@ -553,6 +553,7 @@ async fn metrics_carry_the_declared_names() {
         api::metrics::MONITOR_REPAIRING.name,
         api::metrics::MONITOR_CONDITIONS.name,
         api::metrics::MONITOR_CHANGE.name,
+        api::metrics::MONITOR_RED_PROJECT.name,
     ];
     for metric in api::metrics::ALL.iter().filter(|m| m.name.starts_with("holdfast.monitor.")) {
         let name = metric.prometheus_name();

@@ -1,12 +1,9 @@
 //! Which of an incident's workers are on hold. A hold is all that Holdfast can do about a worker at fault, so the
 //! account tells of it under "Repair".
 
-use crate::detectors::bad_worker::bad_workers;
 use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::ClusterView;
-use api::outcome::Scope;
 use program::headline::fill;
-use std::collections::BTreeSet;
 
 /// Whether the cluster or an operator holds the worker.
 pub(super) fn is_held(id: &String, view: &ClusterView) -> bool {
@@ -18,13 +15,8 @@ pub(super) fn is_held(id: &String, view: &ClusterView) -> bool {
 
 /// Says which of the workers that are blamed for `cause` are on hold, without a full stop. `None` if none is.
 pub(super) fn sentence(cause: Cause, view: &ClusterView) -> Option<String> {
-    let setbacks = view.setbacks(cause).filter(|setback| setback.scope == Scope::Workers);
-    let mut blamed = BTreeSet::from_iter(setbacks.flat_map(|setback| &setback.names));
-    if cause == Cause::BadWorker {
-        blamed.extend(bad_workers(view).iter().map(|bad| &bad.worker_id));
-    }
-
-    let held = Vec::from_iter(blamed.into_iter().filter(|id| is_held(id, view)).cloned());
+    let held =
+        Vec::from_iter(view.workers_named_by(cause).into_iter().filter(|id| is_held(id, view)).cloned());
     let template = "[Worker|Workers] NAMES [is|are] on hold, so runs go on without [it|them]";
     (!held.is_empty()).then(|| fill(template, "NAMES", &held, ""))
 }

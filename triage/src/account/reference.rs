@@ -118,6 +118,7 @@ fn condition_row(reason: Reason) -> String {
         subjects: Vec::new(),
         area: reason.area(),
         depends_on: Vec::new(),
+        worker_id: None,
         remedies: vec![(String::new(), vec!["node-3".to_owned()])],
     };
     let finding = Finding {

@@ -141,6 +141,7 @@ fn the_title_of_a_condition_comes_from_its_reason() {
             subjects: vec![subject.into()],
             area: Area::Other,
             depends_on: Vec::new(),
+            worker_id: None,
             remedies: vec![("Fix it.".into(), vec![program.into()])],
         };
         let finding = Finding::first_seen(Cause::Condition, Vec::new(), Vec::new(), view.at);

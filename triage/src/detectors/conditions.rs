@@ -77,6 +77,7 @@ fn finding(now: &ClusterView, statement: &Statement, condition: &Condition) -> F
             subjects: vec![condition.subject.clone()],
             area: condition.area,
             depends_on: depends_on(now, statement, condition),
+            worker_id: (statement.program == Program::Worker).then(|| statement.name.clone()),
             remedies: vec![remedy(cause, condition, who)],
         }),
         ..Finding::first_seen(cause, nodes, evidence, now.at)

@@ -220,6 +220,8 @@ pub struct StatedCondition {
     pub area: api::condition::Area,
     /// The nodes whose incidents may explain it.
     pub depends_on: Vec<String>,
+    /// The id of the worker that reports it, if one does.
+    pub worker_id: Option<String>,
     /// Each remedy, with the programs that it is for. That list is empty if the remedy's text already names them.
     pub remedies: Vec<(String, Vec<String>)>,
 }

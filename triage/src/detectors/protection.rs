@@ -54,6 +54,7 @@ fn finding(cause: Cause, mut checks: Vec<Check>, now: &ClusterView) -> Option<Fi
         subjects: Vec::new(),
         area: Area::Other,
         depends_on: Vec::new(),
+        worker_id: None,
         remedies: vec![(instruction.to_owned(), Vec::new())],
     };
     let nodes = checks.iter().map(|check| check.subject.clone()).filter(|name| now.is_voter(name)).collect();

@@ -110,7 +110,14 @@ fn explains(root: &Finding, condition: &StatedCondition, view: &ClusterView) -> 
         return false;
     }
 
+    // What a worker reports of itself belongs to the incident about that worker.
     let cause = root.cause;
+    if let Some(worker_id) = &condition.worker_id
+        && view.workers_named_by(cause).contains(worker_id)
+    {
+        return true;
+    }
+
     let names_dependency = condition.depends_on.iter().any(|node| root.names(node));
     let is_lockout = super::clock_lockout::is_lockout(root, view);
     match condition.area {

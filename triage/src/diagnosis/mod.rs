@@ -24,7 +24,6 @@ mod tests;
 pub(crate) use conditions::refusal_clause;
 
 use crate::detectors::finding::{Finding, Severity};
-use crate::detectors::worker_held;
 use crate::diagnosis::cause::Cause::{self, *};
 use crate::diagnosis::cause::{Place, Property};
 use crate::evidence::cluster_view::ClusterView;
@@ -229,16 +228,8 @@ fn explains_cluster_symptom(root: &Finding, symptom: Cause, view: &ClusterView) 
         RunsFailing => matches!(root.cause, NoWorkers | CapacityLost | UnplaceableTasks) && are_runs_given_up,
         TasksFailing => root.cause == RunsFailing,
         BadWorker | WorkersDiffer => {
-            let mut named = view.workers_named_by(symptom);
-            match root.cause {
-                WorkerHeld => {
-                    worker_held::held(view).is_some_and(|held| named.all(|id| held.contains_key(id)))
-                }
-                WorkerKeepsCrashing => {
-                    named.all(|id| view.crashing_workers().iter().any(|it| it.worker_id == *id))
-                }
-                _ => false,
-            }
+            matches!(root.cause, WorkerHeld | WorkerKeepsCrashing)
+                && view.workers_named_by(symptom).is_subset(&view.workers_named_by(root.cause))
         }
         _ => false,
     }

@@ -239,3 +239,17 @@ fn a_stall_is_an_incident_if_its_workers_can_not_deliver_results() {
         assert_eq!(incidents[0].severity, severity, "{incidents:#?}");
     }
 }
+
+#[test]
+fn a_workers_condition_is_part_of_the_incident_about_that_worker() {
+    for (reporter, entries) in [("w1", 1), ("w2", 2)] {
+        let incidents = told(|answers| {
+            state(answers, 1, Program::Worker, reporter, Reason::CannotPrepare, "files");
+            (1..=3).for_each(|n| {
+                _ = answers.report(n).status.held_workers.insert("w1".into(), "read-only".into())
+            });
+        });
+
+        assert_eq!(incidents.len(), entries, "{incidents:#?}");
+    }
+}

@@ -78,6 +78,19 @@ fn a_voter_that_no_config_names_has_crashed_only_if_a_peer_saw_that() {
 }
 
 #[test]
+fn a_host_that_stays_down_after_a_power_cut_is_no_removal() {
+    let (view, _) = Scene::new(3).rounds(2, |a| {
+        gone(a, 0, &[1, 2]);
+        a.fail(3, crate::ScrapeFailure::TimedOut { connected: false, waited_ms: 900 });
+        for n in [1, 2] {
+            a.report(n).status.peers[1].last_contact_ms = None;
+        }
+    });
+
+    assert!(view.is_forgotten("node-3") && !view.is_being_removed("node-3"));
+}
+
+#[test]
 fn a_cluster_whose_configs_name_nobody_says_nothing() {
     let mut scene = Scene::new(3);
     scene.calm(2);

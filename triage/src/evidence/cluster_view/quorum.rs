@@ -80,11 +80,14 @@ impl ClusterView {
     }
 
     /// Whether an operator seems to be removing the voter, so that nobody should be told to start it. It is forgotten,
-    /// the others can do without it, and none of them has seen it fail: it said goodbye, or went before they started.
+    /// the others can do without it, and none of them has seen it fail: it said goodbye, or went before they started
+    /// and its host still answers. After a power cut, a host that stays down is a fault.
     pub(crate) fn is_being_removed(&self, voter: &str) -> bool {
         let said_goodbye = self.node(voter).is_some_and(|node| node.stopped_at.is_some());
         let was_met = self.links.iter().any(|link| link.to == voter && link.last_contact_ms.is_some());
-        self.is_forgotten(voter) && self.quorum.is_met() && (said_goodbye || !was_met)
+        let is_host_up =
+            self.node(voter).is_none_or(|node| node.failure == Some(crate::ScrapeFailure::Refused));
+        self.is_forgotten(voter) && self.quorum.is_met() && (said_goodbye || (!was_met && is_host_up))
     }
 }
 

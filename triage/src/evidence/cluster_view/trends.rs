@@ -2,6 +2,8 @@
 
 use super::ClusterView;
 use crate::Cause;
+use crate::detectors::bad_worker::bad_workers;
+use crate::detectors::worker_held;
 use api::outcome::{Outcome, RedProject, Scope, Setback};
 use api::past::{CrashingWorker, LostCapacity, StarvedRun, WorkTrends};
 use std::collections::BTreeSet;
@@ -54,15 +56,22 @@ impl ClusterView {
         all.filter(move |setback| self.label_of(setback) == cause)
     }
 
-    /// The workers that an incident with this cause names, which is `BadWorker` or `WorkersDiffer`.
-    pub(crate) fn workers_named_by(&self, cause: Cause) -> impl Iterator<Item = &String> {
-        let listed = self
-            .work_health()
-            .filter(|_| cause == Cause::BadWorker)
-            .into_iter()
-            .flat_map(|work| &work.bad_workers);
-        let with_setback = self.setbacks(cause).flat_map(|setback| &setback.names);
-        listed.map(|bad| &bad.worker_id).chain(with_setback)
+    /// The workers that an incident with this cause blames.
+    pub(crate) fn workers_named_by(&self, cause: Cause) -> BTreeSet<&String> {
+        let of_workers = self.setbacks(cause).filter(|setback| setback.scope == Scope::Workers);
+        let mut named = BTreeSet::from_iter(of_workers.flat_map(|setback| &setback.names));
+
+        match cause {
+            Cause::BadWorker => named.extend(bad_workers(self).iter().map(|bad| &bad.worker_id)),
+            Cause::WorkerHeld => {
+                named.extend(worker_held::held(self).into_iter().flat_map(|held| held.keys()))
+            }
+            Cause::WorkerKeepsCrashing => {
+                named.extend(self.crashing_workers().iter().map(|it| &it.worker_id))
+            }
+            _ => {}
+        }
+        named
     }
 
     fn label_of(&self, setback: &Setback) -> Cause {

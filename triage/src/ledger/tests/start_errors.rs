@@ -14,6 +14,7 @@ fn stated(cause: Cause, node: &str, reason: &str, message: String) -> Finding {
         subjects: Vec::new(),
         area: api::condition::Area::Other,
         depends_on: Vec::new(),
+        worker_id: None,
         remedies: Vec::new(),
     };
     Finding {
