@@ -121,6 +121,7 @@ groups:
         expr: |
           max_over_time(incident:holdfast_open[2m]) > 0 and on (cluster) cluster:holdfast_monitors_watching
 
+      # One project's runs may get no verdict while the cluster serves the others. That must hide no alert about a node.
       - record: cluster:holdfast_outage
         expr: |
           group by (cluster) (incident:holdfast_open{severity="critical", kind!~"recovery_down|bad_report"} > 0)
@@ -128,6 +129,8 @@ groups:
           holdfast_monitor_service{state=~"serving.*"} == 1
             or
           group by (cluster) (incident:holdfast_open{kind="unplaceable_tasks"} > 0)
+            unless on (cluster)
+          holdfast_monitor_open_incident{cause="runs_failing", severity="critical"}
 
       - alert: HoldfastDiagnosed
         # One alert for each incident and severity, and one for each subject that `covers` names.

@@ -1453,6 +1453,17 @@ tests:
           - {labels: '{cluster="hung", alertname="HoldfastRunsAffected"}', value: 1}
           - {labels: '{cluster="unproven", alertname="HoldfastRunsAffected"}', value: 1}
 
+  - name: 'Runs without a verdict are no outage that covers other alerts'
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_monitor_service{cluster="c1", state="serving"}', values: '1x3'}
+      - {series: 'holdfast_monitor_anomalies{cluster="c1", kind="unplaceable_tasks", severity="critical"}', values: '1x3'}
+      - {series: 'holdfast_monitor_open_incident{cluster="c1", kind="unplaceable_tasks", cause="runs_failing", severity="critical"}', values: '1x3'}
+    promql_expr_test:
+      - eval_time: 2m
+        expr: 'cluster:holdfast_outage'
+        exp_samples: []
+
   - name: 'HoldfastRunsAffected: no all-clear when the worker is proven bad, or the incident turns critical'
     interval: 1m
     input_series:
