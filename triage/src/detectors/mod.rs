@@ -115,8 +115,9 @@ pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Fi
         stalled_start::detect,
         resource_exhaustion::detect,
         log_growth::detect,
-        slow_follower::detect,
+        // If both find the same cause, the evidence begins with the harm to writes.
         slow_writes::detect,
+        slow_follower::detect,
         access::detect,
         address_mismatch::detect,
         bad_report::detect,
