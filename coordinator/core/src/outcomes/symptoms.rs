@@ -28,7 +28,7 @@ pub(super) struct Occasion<'a> {
     pub(super) is_bad: bool,
     /// Whether it is bad, although another worker did the same work well in the same run.
     pub(super) is_disputed: bool,
-    /// The tests that failed here with the symptom's error.
+    /// The tests that failed here with the symptom's error. For slowness, those that passed on another worker.
     pub(super) failures: Vec<&'a Failure>,
     /// How many of the symptom's tests passed here, and whether any did so at its first try.
     pub(super) passes: usize,
@@ -147,7 +147,16 @@ fn of_slowness(runs: &[Run]) -> Symptom<'_> {
                 past.tests += part.timed_tests;
             }
             if is_bad || part.has_results {
-                occasions.push(Occasion { is_disputed: is_bad, ..Occasion::new(index, run, part, is_bad) });
+                // Slowness fails the tests that have a deadline.
+                let is_its_own = |failure: &&Failure| {
+                    run.passes.get(&failure.test).is_some_and(|pass| pass.worker.worker_id != *worker_id)
+                };
+                let failures = part.failures.iter().filter(|failure| is_bad && is_its_own(failure)).collect();
+                occasions.push(Occasion {
+                    is_disputed: is_bad,
+                    failures,
+                    ..Occasion::new(index, run, part, is_bad)
+                });
             }
         }
     }

@@ -346,8 +346,12 @@ fn harm_of(symptom: &Symptom, bad: &[&Occasion]) -> Harm {
         let failures = bad.iter().flat_map(|it| it.failures.iter().map(|failure| (it.index, *failure)));
         runs_with_shared_failures(failures, |index| &symptom.runs[index])
     } else {
-        // A worker that skips tests or is slow is still of use, as long as it gives results.
-        bad.iter().filter(|occasion| !occasion.part.has_results).map(|occasion| occasion.index).collect()
+        // A worker that skips tests or is slow is still of use, as long as it gives results that hold.
+        let is_useless = |occasion: &&&Occasion| {
+            let misses_deadlines = symptom.outcome == Outcome::Overdue && !occasion.failures.is_empty();
+            misses_deadlines || !occasion.part.has_results
+        };
+        bad.iter().filter(is_useless).map(|occasion| occasion.index).collect()
     };
 
     let is_shared = !is_private(spoiled.iter().map(|index| &symptom.runs[*index].origin.provenance));

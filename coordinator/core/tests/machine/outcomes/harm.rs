@@ -272,6 +272,24 @@ fn a_worker_that_declines_a_project_that_it_ran_is_shared_harm_unless_on_one_bra
     }
 }
 
+#[test]
+fn a_worker_that_slows_down_is_shared_harm_once_it_misses_deadlines() {
+    let mut team = with_ci_on_main();
+    team.slowness.insert("b", 12);
+    team.run(4, green);
+    assert_eq!(only(&team).harm, Harm::Limited);
+
+    // No error repeats, so only the slowness connects these failures.
+    team.run(3, |it| {
+        let error = ["TimeoutError", "queue.Empty", "too late"][it.run as usize % 3];
+        fails_if(it.worker == "b" && it.test % 3 == it.run % 3, error)
+    });
+
+    let setback = only(&team);
+    assert_eq!((setback.outcome, setback.harm, setback.is_fault), (Outcome::Overdue, Harm::Shared, false));
+    assert!(setback.evidence.contains("with the error"), "{}", setback.evidence);
+}
+
 fn harm_of_failing_tasks(farm: &Farm) -> Option<Harm> {
     let failing = farm.outcomes.failing_tasks(farm.machine.log_ms(), |_| 3);
     failing.map(|failing| failing.harm)
