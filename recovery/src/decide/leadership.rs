@@ -7,10 +7,11 @@ use super::Round;
 use super::containment::successor;
 use super::step::{Action, Step};
 use crate::audit::incident_history::START_WINDOW_MS;
+use crate::observe::incidents::Incident;
 use crate::observe::observation::Observation;
 use api::probe::Phase;
 use std::collections::BTreeMap;
-use triage::NodeView;
+use triage::{Cause, Detail, Finding, NodeView};
 
 /// How long a move that did not restore service blocks the next move: ten minutes.
 const MOVE_COOLDOWN_MS: u64 = START_WINDOW_MS;
@@ -46,11 +47,16 @@ impl MoveBudget {
 
     /// Whether leadership may be moved. The last move by any daemon must be ten minutes old, must have been followed by
     /// working service, or must have had no effect because it started no new term.
-    pub(super) fn allows(&self, round: &Round<'_>) -> bool {
+    pub(super) fn allows(&self, round: &Round<'_>, incident: &Incident) -> bool {
         let Some(moved_at_ms) = last_move_at_ms(round) else { return true };
         let age_ms = round.observation.at_ms.saturating_sub(moved_at_ms);
 
-        let has_served_since = self.served_at_ms > moved_at_ms;
+        // A leader's own load makes it wait for CPU, so slow writes of that cause may just follow the last move.
+        let slows_writes =
+            |finding: &Finding| finding.cause == Cause::Cpu && finding.detail == Detail::SlowWrites;
+        let may_have_followed =
+            incident.cause == Cause::Cpu && round.observation.findings.iter().any(slows_writes);
+        let has_served_since = self.served_at_ms > moved_at_ms && !may_have_followed;
         let has_had_time_to_show = age_ms >= SETTLING_MS;
         // The time of another daemon's move is only an estimate, so a term seen shortly before it counts as its effect.
         let began_no_term = self.new_term_at_ms + SETTLING_MS < moved_at_ms;

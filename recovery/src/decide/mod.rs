@@ -665,7 +665,7 @@ impl Tracker {
             age_ms,
             backup: round.policy.backup,
             may_restart: self.may_restart(round, incident, incidents),
-            may_move_leadership: self.moves.allows(round),
+            may_move_leadership: self.moves.allows(round, incident),
             spares: if unbroken_ms >= round.policy.dead_node_ms { &round.policy.spares } else { &[] },
             dead_node_ms: round.policy.dead_node_ms,
             earlier_steps: earlier_steps as u64,

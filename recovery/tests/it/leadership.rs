@@ -90,6 +90,21 @@ fn the_budget_holds_in_a_restored_cluster_with_a_lower_term() {
 }
 
 #[test]
+fn slow_writes_move_leadership_again_for_a_disk_but_not_for_a_load_that_follows_it() {
+    for (cause, moves) in [(Cause::SlowDisk, 1), (Cause::Cpu, 0)] {
+        let mut slow = outage_after_a_move(20_000);
+        let leader = slow.leader().unwrap().to_owned();
+        slow.findings = vec![found(cause, &[&leader])];
+        slow.findings[0].detail = triage::Detail::SlowWrites;
+        let view = Arc::make_mut(&mut slow.cluster);
+        view.service.state = ServiceState::Serving;
+        view.nodes.iter_mut().for_each(|node| node.probe = None);
+
+        assert_eq!(moves_in(&mut Daemon::repairing(), 1_000..1_006, &slow), moves, "{cause:?}");
+    }
+}
+
+#[test]
 fn clients_that_crowd_every_node_move_nothing() {
     let mut crowded = look(0, [well("n1"), well("n2"), well("n3")]);
     crowded.findings = ["n1", "n2", "n3"].map(|node| found(Cause::Connections, &[node])).into();

@@ -4,7 +4,7 @@
 //! holds the writes up, or else nobody. A recovery daemon moves leadership from a voter that is named to one that is not.
 //!
 //! Invariant: a voter goes unnamed beside a named leader only if it is more than twice as fast. So leadership does not
-//! move among voters that are about equally slow, and never moves back.
+//! move among voters that are about equally slow.
 
 use super::detail::Detail;
 use super::measures::{STARVED_PERCENT, link_delay_ms};
