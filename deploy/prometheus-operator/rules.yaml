@@ -489,6 +489,8 @@ spec:
             holdfast_monitor_service{state=~"serving.*"} == 1
               or
             group by (cluster) (incident:holdfast_open{kind="unplaceable_tasks"} > 0)
+              unless on (cluster)
+            holdfast_monitor_open_incident{cause="runs_failing", severity="critical"}
         - alert: HoldfastDiagnosed
           expr: |
             label_replace(incident:holdfast_recent, "incident_severity", "$1", "severity", "(.+)")
