@@ -70,7 +70,7 @@ fn finding(now: &ClusterView, statement: &Statement, condition: &Condition) -> F
     evidence.push(format!("{who}: {} (since {since})", condition.message));
 
     Finding {
-        severity: if condition.needs_operator { Severity::Warning } else { Severity::Info },
+        severity: severity(now, statement, condition),
         condition: Some(StatedCondition {
             reason: condition.reason.clone(),
             message: condition.message.clone(),
@@ -81,6 +81,21 @@ fn finding(now: &ClusterView, statement: &Statement, condition: &Condition) -> F
             remedies: vec![remedy(cause, condition, who)],
         }),
         ..Finding::first_seen(cause, nodes, evidence, now.at)
+    }
+}
+
+fn severity(now: &ClusterView, statement: &Statement, condition: &Condition) -> Severity {
+    // A client with a service's token is CI, and none of its runs gets a verdict.
+    let node = now.nodes.iter().find(|node| node.name() == statement.name);
+    let blocks_ci = condition.reason == Reason::ClientRefused.as_str()
+        && node.is_some_and(|node| node.facts.blocked_clients.contains(&condition.subject));
+
+    if blocks_ci {
+        Severity::Critical
+    } else if condition.needs_operator {
+        Severity::Warning
+    } else {
+        Severity::Info
     }
 }
 

@@ -68,6 +68,11 @@ impl Callers {
         tally.contains(&KnownCaller::Daemon(host)) || tally.contains(&KnownCaller::Worker(host))
     }
 
+    /// The clients that are shut out, and have got none of their recent attempts through.
+    pub fn blocked_clients(&self) -> Vec<String> {
+        self.tally.lock().blocked_clients(self.now_ms())
+    }
+
     pub fn program_accepted(&self, program: Program, host: IpAddr) {
         self.hosts.lock().note(program, host);
 

@@ -228,6 +228,15 @@ impl Tally {
         true
     }
 
+    pub(super) fn blocked_clients(&self, now_ms: u64) -> Vec<String> {
+        let shut_out = self.0.iter().filter_map(|(caller, series)| series.judge(caller, now_ms));
+        let blocked = shut_out.filter_map(|case| match case.caller {
+            KnownCaller::Client(subject) if case.refused == case.attempts => Some(subject),
+            _ => None,
+        });
+        blocked.collect()
+    }
+
     /// Forgets the series that have ended, and returns the callers that are shut out.
     pub(super) fn review(&mut self, now_ms: u64, leads: bool) -> Vec<ShutOut> {
         self.0.retain(|caller, series| {
@@ -274,6 +283,13 @@ mod tests {
         let found = after("......ab.b.bc", 5_000).review(MINUTE_MS, LEADS);
 
         assert_eq!(found, [ShutOut { caller: ci(), attempts: 7, refused: 5, commonest: refusal('b') }]);
+    }
+
+    #[test]
+    fn a_client_is_blocked_only_if_it_is_shut_out_and_nothing_gets_through() {
+        assert_eq!(after("..aaaaa", 5_000).blocked_clients(30_000), ["ci"]);
+        assert_eq!(after("aa.aaaa", 5_000).blocked_clients(30_000), [""; 0]);
+        assert_eq!(after("...aaaa", 5_000).blocked_clients(30_000), [""; 0]);
     }
 
     #[test]

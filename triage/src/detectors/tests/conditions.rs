@@ -205,6 +205,20 @@ fn a_refused_client_needs_an_operator_and_a_stale_login_does_not() {
 }
 
 #[test]
+fn a_client_that_gets_nothing_through_is_critical() {
+    let severity_with = |blocked: &str| {
+        let incident = only(told(|answers| {
+            (1..=3).for_each(|n| node_states(answers, n, Reason::ClientRefused, "ci"));
+            answers.facts(2).blocked_clients = vec![blocked.to_owned()];
+        }));
+        incident.severity
+    };
+
+    assert_eq!(severity_with("ci"), Severity::Critical);
+    assert_eq!(severity_with("nightly"), Severity::Warning);
+}
+
+#[test]
 fn workers_that_fail_their_handshakes_are_not_taken_for_scaled_down() {
     let incident = only(told(|answers| {
         super::unplaceable_tasks::stop_workers(answers, 1, 3_600_000, 50_000);
