@@ -162,9 +162,9 @@ fn problems_in(line: &[u8]) -> Option<serde_json::Value> {
 mod tests {
     use super::*;
 
-    /// What the check finds if the monitor sees no node, and has an incident with this cause.
-    async fn fault_of_monitor_without_nodes(cause: triage::Cause) -> Option<MonitorFaultKind> {
-        let answer = serde_json::json!({"service": {"state": "unknown", "headline": ""}, "cluster_ids": [],
+    /// What the check finds if the monitor sees no node, and has this state of the service and an incident with this cause.
+    async fn fault_of_monitor_without_nodes(state: &str, cause: triage::Cause) -> Option<MonitorFaultKind> {
+        let answer = serde_json::json!({"service": {"state": state, "headline": ""}, "cluster_ids": [],
             "incidents": [{"cause": cause, "nodes": [], "severity": "warning", "summary": "", "evidence": [],
                 "instruction": "", "needs_operator": true}]});
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -179,9 +179,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_monitor_that_sees_no_node_fails_the_check_unless_the_daemon_passes_its_reason_on() {
-        let shut_out = fault_of_monitor_without_nodes(triage::Cause::Unreachable).await;
+        let shut_out = fault_of_monitor_without_nodes("unknown", triage::Cause::Unreachable).await;
         assert_eq!(shut_out, Some(MonitorFaultKind::Blind));
-        assert_eq!(fault_of_monitor_without_nodes(triage::Cause::TokenRefused).await, None);
+        let rejected = fault_of_monitor_without_nodes("not_serving", triage::Cause::Crashed).await;
+        assert_eq!(rejected, Some(MonitorFaultKind::Blind));
+        assert_eq!(fault_of_monitor_without_nodes("unknown", triage::Cause::TokenRefused).await, None);
     }
 
     #[tokio::test]

@@ -5,9 +5,9 @@ pub mod runbook;
 
 use crate::account::{Account, NextStep, Repair, RepairProgress};
 use crate::detectors::finding::{Finding, Severity};
-use crate::diagnosis::cause::Cause;
+use crate::diagnosis::cause::{Cause, Place};
 use crate::evidence::cluster_view::{ClusterView, ServiceHealth, ServiceState};
-use crate::ledger::{Claim, Incident, IncidentFacts, RepairState};
+use crate::ledger::{Claim, Incident, IncidentFacts};
 use crate::observer::Round;
 use crate::protection::Protection;
 use serde::{Deserialize, Serialize};
@@ -60,13 +60,11 @@ impl MonitorAnswer {
         self.cluster_ids.is_empty()
     }
 
-    /// Whether the monitor sees no node, and has nothing that a daemon would pass on. It has something if it knows of an
-    /// outage, or that its credentials are at fault.
+    /// Whether the monitor sees no node, and does not know that credentials are at fault. Its word on an outage counts for
+    /// nothing, because a firewall that rejects its connections looks like nodes that have crashed.
     pub fn is_blind(&self) -> bool {
         let claims = Claim::of_monitor(&self.verdict);
-        self.sees_no_cluster()
-            && self.verdict.service.state == ServiceState::Unknown
-            && claims.iter().all(|claim| claim.state == RepairState::Unstated)
+        self.sees_no_cluster() && claims.iter().all(|claim| claim.subject.cause.place() != Place::Credentials)
     }
 
     /// The verdict, if it is fresh and about the cluster with one of these `ids`. If either side knows no cluster id,
