@@ -64,7 +64,8 @@ impl MonitorAnswer {
     /// nothing, because a firewall that rejects its connections looks like nodes that have crashed.
     pub fn is_blind(&self) -> bool {
         let claims = Claim::of_monitor(&self.verdict);
-        self.sees_no_cluster() && claims.iter().all(|claim| claim.subject.cause.place() != Place::Credentials)
+        self.sees_no_cluster()
+            && claims.iter().all(|claim| claim.subject().cause.place() != Place::Credentials)
     }
 
     /// The verdict, if it is fresh and about the cluster with one of these `ids`. If either side knows no cluster id,

@@ -83,7 +83,10 @@ fn decline_everywhere<'a>(symptom: &'a Symptom<'a>) -> Option<Decline<'a>> {
 /// Finds tests that fail on every worker, on evidence that no commit broke them. Any others only make a project red.
 fn failing_everywhere(symptom: &Symptom) -> Option<Setback> {
     let Decline { runs, bad, tests, is_widespread } = decline_everywhere(symptom)?;
-    let ground = ground_without_peers(&bad, symptom.runs).filter(|_| is_widespread)?;
+    if !is_widespread {
+        return None;
+    }
+    let ground = ground_without_peers(&bad, symptom.runs)?;
 
     let mut setback = symptoms::setback(Scope::Fleet, Outcome::Failed, &bad, symptom.runs);
     setback.is_fault = true;

@@ -131,7 +131,7 @@ fn main_branches<'a>(
 
 /// The red commits at the end of a branch.
 ///
-/// A quick suite's green run does not mend the branch while the suite that was red has yet to report, or was cancelled.
+/// A quick suite's green run does not turn the branch green while the suite that was red has yet to report, or was cancelled.
 /// That holds only for a suite that tests most commits, and only for a few commits, since it may have been renamed.
 fn red_streak<'a, 'b>(commits: &'a [Commit<'b>]) -> Vec<&'a Commit<'b>> {
     let mut commits_by_suite: BTreeMap<&str, usize> = BTreeMap::new();

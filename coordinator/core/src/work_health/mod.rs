@@ -63,7 +63,7 @@ pub fn review(survey: &Survey, outcomes: &mut Outcomes, why_unsupported: Option<
         // Only an automatic hold has trials.
         let suspect = suspects.get(id);
         let has_automatic_hold = worker.standing == WorkerStatus::Held && worker.trials.is_some();
-        let new_suspect = suspect.filter(|_| worker.is_active());
+        let new_suspect = if worker.is_active() { suspect } else { None };
         if !has_automatic_hold && new_suspect.is_none() {
             continue;
         }

@@ -67,7 +67,7 @@ impl Call {
             return None;
         }
 
-        let id_in_path = request.uri().path().split('/').nth(3).filter(|_| route == HEARTBEAT_ROUTE);
+        let id_in_path = if route == HEARTBEAT_ROUTE { request.uri().path().split('/').nth(3) } else { None };
         Some(Call {
             worker_id: id_in_path
                 .map(|id| String::from_utf8_lossy(&program::percent_decode(id)).into_owned()),
