@@ -36,7 +36,7 @@ fn set_term(look: &mut Observation, cluster: &str, term: u64) {
 fn moves_in(daemon: &mut Daemon, seconds: std::ops::Range<u64>, look: &Observation) -> usize {
     let before = daemon.steps.len();
     daemon.watch(seconds, look);
-    daemon.steps[before..].iter().filter(|step| step.contains("leadership")).count()
+    daemon.steps[before..].iter().filter(|step| step.contains("transfer leadership")).count()
 }
 
 #[test]
