@@ -162,7 +162,8 @@ impl Outcomes {
             setbacks.push(setback);
         }
 
-        self.red_projects = red_projects::find(&self.runs, verdicts, &mut reported, now_ms);
+        self.red_projects =
+            red_projects::find(&self.runs, verdicts, &self.red_projects, &mut reported, now_ms);
         unexplained.retain(|symptom| !reported.contains(&symptom.key));
         setbacks.extend(unexplained.into_iter().filter_map(fleet::flaky));
 

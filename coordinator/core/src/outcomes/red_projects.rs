@@ -50,17 +50,25 @@ impl<'a> Commit<'a> {
 
 /// Returns the red projects, and adds the keys of their errors to `reported`. A project is left out if its errors were
 /// in there already, because somebody hears of those as a fault of the workers.
+///
+/// If there are too many, the `earlier` ones keep their places. One that dropped out would seem to have turned green.
 pub(super) fn find(
     runs: &Runs,
     verdicts: &[RunVerdict],
+    earlier: &[RedProject],
     reported: &mut BTreeSet<u64>,
     now_ms: u64,
 ) -> Vec<RedProject> {
     let by_id = BTreeMap::from_iter(runs.all().iter().map(|run| (run.id.as_str(), run)));
     let mut found = Vec::new();
 
+    let mut fixed_commits = BTreeSet::new();
     for ((project, branch), commits) in main_branches(verdicts, &by_id) {
         let streak = red_streak(&commits);
+        if streak.is_empty() {
+            fixed_commits.extend(since_last_streak(&commits).map(|commit| commit.hash));
+        }
+
         let Some(latest) = streak.last().and_then(|commit| commit.red_runs().next()) else { continue };
         if streak.len() >= MIN_RUNS && now_ms < latest.ended_ms + STALE_MS {
             let run = by_id.get(latest.spec.run_id.as_str()).copied();
@@ -79,11 +87,14 @@ pub(super) fn find(
         let latest_failures = runs.iter().rev().take(RUNS_TO_RECOVER).flat_map(|run| run.lasting_failures());
         for shape in BTreeSet::from_iter(latest_failures.map(|failure| failure.shape)) {
             let key = key_of_error(Outcome::Failed, shape, &runs[0].origin);
-            found.extend(common_error(project, &runs, shape, now_ms).map(|red| (red, BTreeSet::from([key]))));
+            let red = common_error(project, &runs, shape, &fixed_commits, now_ms);
+            found.extend(red.map(|red| (red, BTreeSet::from([key]))));
         }
     }
 
     found.retain(|(_, errors)| errors.is_empty() || !errors.is_subset(reported));
+    found.sort_by_key(|(red, _)| earlier.iter().all(|known| known.project != red.project));
+
     let mut projects: Vec<RedProject> = Vec::new();
     for (red, errors) in found {
         reported.extend(errors);
@@ -160,6 +171,13 @@ fn red_streak<'a, 'b>(commits: &'a [Commit<'b>]) -> Vec<&'a Commit<'b>> {
     streak
 }
 
+/// The commits from the beginning of the branch's last red streak on.
+fn since_last_streak<'a, 'b>(commits: &'a [Commit<'b>]) -> impl Iterator<Item = &'a Commit<'b>> {
+    let end = commits.iter().rposition(Commit::is_red).map_or(0, |last_red| last_red + 1);
+    let first_red = red_streak(&commits[..end]).first().map(|commit| commit.hash);
+    commits.iter().skip_while(move |commit| Some(commit.hash) != first_red)
+}
+
 fn error_keys(run: &Run) -> BTreeSet<u64> {
     run.lasting_failures().map(|failure| key_of_error(Outcome::Failed, failure.shape, &run.origin)).collect()
 }
@@ -172,8 +190,10 @@ fn describe_branch(project: &str, branch: &str, streak: &[&Commit], latest: Opti
 
     let mut red = RedProject::default();
     red.project = one_line(project, MAX_PROJECT_CHARS);
-    red.evidence =
-        format!("{branch} has been red for {} commits, since {commit} (run {first_run})", streak.len());
+    red.evidence = format!(
+        "branch {branch} has been red for {} commits, since {commit} (run {first_run})",
+        streak.len()
+    );
     if let Some(failure) = latest.and_then(commonest_failure) {
         red.evidence += &format!(". In the latest run, {}", describe_failure(failure));
     }
@@ -184,8 +204,15 @@ fn describe_branch(project: &str, branch: &str, streak: &[&Commit], latest: Opti
 
 /// Finds that half of the project's recent `runs`, over three commits, fail with the error of this `shape`.
 ///
-/// That lasts until the error has stayed away for a few runs, so that a share close to one half is reported once.
-fn common_error(project: &str, runs: &[&Run], shape: u64, now_ms: u64) -> Option<RedProject> {
+/// That lasts until the error has stayed away for a few runs, so that a share close to one half is reported once. It ends
+/// at once if the error has hit only `fixed_commits`, those of a main branch that was red and has turned green.
+fn common_error(
+    project: &str,
+    runs: &[&Run],
+    shape: u64,
+    fixed_commits: &BTreeSet<&str>,
+    now_ms: u64,
+) -> Option<RedProject> {
     let failures_of =
         |index: usize| runs[index].lasting_failures().filter(move |failure| failure.shape == shape);
 
@@ -202,8 +229,12 @@ fn common_error(project: &str, runs: &[&Run], shape: u64, now_ms: u64) -> Option
         let versions = BTreeSet::from_iter(recent.iter().map(|index| version_of(runs[**index])));
         versions.len() >= MIN_RUNS && Tally { failed: recent.len(), total: last + 1 - first }.fails_half()
     };
+    let is_fixed = |index: &usize| {
+        runs[*index].origin.commit.as_deref().is_some_and(|hash| fixed_commits.contains(hash))
+    };
     let latest = *spoiled.last()?;
-    if now_ms >= runs[latest].last_ms + STALE_MS || !spoiled.iter().any(fills_half_until) {
+    let is_over = now_ms >= runs[latest].last_ms + STALE_MS || spoiled.iter().all(is_fixed);
+    if is_over || !spoiled.iter().any(fills_half_until) {
         return None;
     }
 

@@ -51,6 +51,41 @@ fn a_main_branch_that_is_red_for_three_commits_is_reported_until_it_is_green() {
 }
 
 #[test]
+fn a_green_commit_ends_a_lasting_error_unless_other_branches_have_had_it_too() {
+    for (red_side_runs, is_over) in [(0, true), (1, false)] {
+        let mut team = with_ci_on_main();
+        team.labels = ci_on("fix");
+        team.run(red_side_runs, refused);
+        team.labels = CI_ON_MAIN.into();
+        team.run(8, refused);
+        assert!(red_project(&team).is_some());
+
+        team.run(1, green);
+
+        assert_eq!(red_project(&team).is_none(), is_over);
+    }
+}
+
+#[test]
+fn a_ninth_red_project_pushes_no_other_out() {
+    let mut team = with_ci_on_main();
+    team.run(3, new_mistake);
+    let of_shop = team.verdicts.clone();
+
+    for number in 0..8 {
+        for verdict in &of_shop {
+            let mut copy = verdict.clone();
+            std::sync::Arc::make_mut(&mut copy.spec).project = Some(format!("api-{number}"));
+            team.verdicts.push(copy);
+        }
+    }
+    team.judge();
+
+    assert_eq!(team.outcomes.red_projects().len(), 8);
+    assert_eq!(red_project(&team).unwrap().project, "shop");
+}
+
+#[test]
 fn a_red_branch_outlasts_a_restart_of_the_node_and_a_weekend_but_not_a_week() {
     let mut team = with_ci_on_main();
     team.run(3, refused);
@@ -76,7 +111,7 @@ fn retries_of_one_commit_are_one_commit() {
 }
 
 #[test]
-fn neither_another_suite_nor_an_earlier_commit_nor_a_persons_run_mends_the_branch() {
+fn neither_another_suite_nor_an_earlier_commit_nor_a_persons_run_turns_the_branch_green() {
     let mut team = with_ci_on_main();
     team.run(3, new_mistake);
 
