@@ -21,8 +21,8 @@ pub(super) fn cluster_name(model: &PageModel) -> String {
 pub(super) fn verdict(model: &PageModel) -> SummaryLine {
     let view = &model.view;
     let tone = match view.severity {
-        Severity::Info => Tone::Good,
-        Severity::Warning => Tone::Warn,
+        Severity::Info if !view.service.runs_affected => Tone::Good,
+        Severity::Info | Severity::Warning => Tone::Warn,
         Severity::Critical => Tone::Bad,
     };
     let state = view.service.title();

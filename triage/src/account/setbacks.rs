@@ -48,8 +48,8 @@ pub(super) fn of_red_project(project: &str, view: &ClusterView) -> Wording {
         None => format!("Runs of {project} keep failing with one error{since}"),
     };
 
-    let command =
-        Command::for_cluster(view, |cluster| format!("holdfast runs list --result failed {cluster}"));
+    let filters = format!("--project={} --result failed", shell_word(project));
+    let command = Command::for_cluster(view, |cluster| format!("holdfast runs list {filters} {cluster}"));
     let advice = "Run a commit again that passed earlier. If it fails too, check what the error names, such as a service. \
                   Otherwise fix or revert the first red commit.";
     Wording {
