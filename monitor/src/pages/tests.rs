@@ -623,3 +623,26 @@ fn many_elections_are_folded_and_a_repair_among_them_stays() {
     assert!(folded[2].text.starts_with("26 more lines"), "{}", folded[2].text);
     assert_eq!(super::incident::fold_elections(&timeline[..5]).len(), 5);
 }
+
+#[test]
+fn a_red_project_colours_the_headline_and_is_only_in_its_own_metric() {
+    let trends =
+        json!({"red_projects": [{"project": "my shop", "branch": "main", "evidence": "main is red"}]});
+    let mut observer = triage::Observer::new(Default::default(), 1.0);
+    let rounds = (1..=30).map(f64::from).map(|seconds| {
+        let mut answers = triage::fixture::Answers::healthy(3, 1, 7, seconds);
+        answers.facts(1).trends = serde_json::from_value(trends.clone()).unwrap();
+        observer.observe_reports(&answers.0, triage::fixture::reports::after(seconds))
+    });
+    let round = Vec::from_iter(rounds).pop().unwrap();
+    let model = PageModel { view: round.view, incidents: round.incidents, ..seen() };
+
+    let metrics = crate::metrics::MonitorMetrics::new().unwrap();
+    metrics.show_verdict(&model);
+    let text = metrics.text().unwrap();
+
+    let row = text.lines().find(|line| line.starts_with("holdfast_monitor_red_project{")).unwrap();
+    assert!(row.contains(r#"project="my shop""#) && row.contains("--project='my shop'"), "{row}");
+    assert!(!text.contains("holdfast_monitor_open_incident{"), "{text}");
+    assert_eq!(headline::verdict(&model).mark.tone, web::fragments::Tone::Warn);
+}

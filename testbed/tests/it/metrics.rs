@@ -18,13 +18,14 @@ use testbed::{Cluster, runtime, wait};
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// What a cluster as `testbed up` lays it out does not show, and why.
-const NOT_HERE: [(&str, &str); 6] = [
+const NOT_HERE: [(&str, &str); 7] = [
     ("holdfast.page_drill", "no drill runs; tests/drills.rs relies on it"),
     ("holdfast.monitor.conditions", "no program has one; tests/conditions.rs looks at it"),
     (
         "holdfast.monitor.repairing",
         "a crash may be repaired between two rounds; the drills of tests/incidents.rs rely on it",
     ),
+    ("holdfast.monitor.red_project", "no project is red; the monitor's page tests look at it"),
     (TLS_CERTIFICATE_END.name, "this cluster has no TLS; tests/access.rs looks at it"),
     (WORKERS_FAILING.name, "no worker is broken; the incident `failing-worker` has one"),
     (WORKERS_HELD.name, "no worker is held back for what it could not run"),
@@ -88,13 +89,12 @@ fn every_declared_metric_is_produced() {
         let whole = &whole;
         see(whole, &http, &mut seen, &wanted).await;
         post(&http, &brake, json!({"on": false, "why": "the gate has been seen"})).await;
-        see(
-            whole,
-            &http,
-            &mut seen,
-            &["holdfast_recovery_outcomes_total", "holdfast_recovery_duration_seconds_count"],
-        )
-        .await;
+        let after_repair = [
+            "holdfast_recovery_outcomes_total",
+            "holdfast_recovery_duration_seconds_count",
+            "holdfast_monitor_change_timestamp_seconds",
+        ];
+        see(whole, &http, &mut seen, &after_repair).await;
 
         let missing: Vec<String> = ALL
             .iter()
