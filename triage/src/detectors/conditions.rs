@@ -85,17 +85,20 @@ fn finding(now: &ClusterView, statement: &Statement, condition: &Condition) -> F
 }
 
 fn severity(now: &ClusterView, statement: &Statement, condition: &Condition) -> Severity {
-    // A client with a service's token is CI, and none of its runs gets a verdict.
     let node = now.nodes.iter().find(|node| node.name() == statement.name);
-    let blocks_ci = condition.reason == Reason::ClientRefused.as_str()
-        && node.is_some_and(|node| node.facts.blocked_clients.contains(&condition.subject));
+    let blocks_work = node.is_some_and(|node| node.facts.blocked_callers.contains(&condition.subject));
 
-    if blocks_ci {
-        Severity::Critical
-    } else if condition.needs_operator {
-        Severity::Warning
-    } else {
-        Severity::Info
+    match Reason::parse(&condition.reason) {
+        // A client with a service's token is CI, and none of its runs gets a verdict.
+        Some(Reason::ClientRefused) if blocks_work => Severity::Critical,
+        // Tasks that wait for stopped workers make an incident of their own, which quotes the refusal.
+        Some(Reason::WorkerRefused | Reason::HandshakeFails)
+            if !blocks_work || now.stopped_workers().is_some() =>
+        {
+            Severity::Info
+        }
+        _ if condition.needs_operator => Severity::Warning,
+        _ => Severity::Info,
     }
 }
 

@@ -47,7 +47,7 @@ fn facts(app: &App, backlog: &Backlog, drift: Drift) -> NodeFacts {
     facts.lacks_any_worker = backlog.lacks_any_worker();
     facts.stopped_workers = backlog.stopped_workers();
     facts.missed_workers = backlog.missed_workers();
-    facts.blocked_clients = app.callers.blocked_clients();
+    facts.blocked_callers = app.callers.blocked(&app.node);
     facts.errands = app.node.machine().unstarted_errands();
     facts.start = app.node.start_progress();
     facts.relays = true;

@@ -68,9 +68,20 @@ impl Callers {
         tally.contains(&KnownCaller::Daemon(host)) || tally.contains(&KnownCaller::Worker(host))
     }
 
-    /// The clients that are shut out, and have got none of their recent attempts through.
-    pub fn blocked_clients(&self) -> Vec<String> {
-        self.tally.lock().blocked_clients(self.now_ms())
+    /// The clients that get nothing through, and the addresses of refused workers while a worker may be missing there.
+    ///
+    /// A condition outlasts its last refusal by some seconds, but an address leaves this list as soon as its worker is back.
+    pub fn blocked(&self, node: &Node) -> Vec<String> {
+        let mut blocked = self.tally.lock().blocked_clients(self.now_ms());
+
+        let refused_hosts = self.tally.lock().worker_hosts();
+        for host in refused_hosts {
+            let worker_id = self.hosts.lock().worker_at(host).cloned();
+            if node.machine().misses_worker_beside(worker_id.as_deref()) {
+                blocked.push(host.to_string());
+            }
+        }
+        blocked
     }
 
     pub fn program_accepted(&self, program: Program, host: IpAddr) {
@@ -118,7 +129,8 @@ impl Callers {
                     continue;
                 }
 
-                let message = wording::message(case, worker_id.as_deref().filter(|_| is_missing()));
+                let missing_worker = if is_missing() { worker_id.as_deref() } else { None };
+                let message = wording::message(case, missing_worker);
                 wording::trouble(&case.caller).recur(CONDITION_LIFE, message, wording::remedy(case));
             }
             tokio::time::sleep(REVIEW_INTERVAL).await;

@@ -228,6 +228,11 @@ impl Tally {
         true
     }
 
+    /// The addresses from which a worker was refused lately.
+    pub(super) fn worker_hosts(&self) -> Vec<IpAddr> {
+        self.0.keys().filter_map(KnownCaller::worker_host).collect()
+    }
+
     pub(super) fn blocked_clients(&self, now_ms: u64) -> Vec<String> {
         let shut_out = self.0.iter().filter_map(|(caller, series)| series.judge(caller, now_ms));
         let blocked = shut_out.filter_map(|case| match case.caller {

@@ -159,9 +159,10 @@ pub struct NodeFacts {
     /// The lost workers that could run waiting tasks which no other worker can. At most 20 are listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missed_workers: Vec<String>,
-    /// The subjects of the condition `client_refused` that have got none of their recent attempts through.
+    /// The subjects of this node's conditions about refused callers, as far as they keep work from being done: the clients
+    /// that have got no recent attempt through, and the workers' addresses while a worker is missing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub blocked_clients: Vec<String>,
+    pub blocked_callers: Vec<String>,
     /// How many of the pending and the assigned tasks only prepare a worker for a run, or clean up after one. They don't
     /// count as waiting work.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

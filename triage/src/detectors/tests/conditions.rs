@@ -209,13 +209,41 @@ fn a_client_that_gets_nothing_through_is_critical() {
     let severity_with = |blocked: &str| {
         let incident = only(told(|answers| {
             (1..=3).for_each(|n| node_states(answers, n, Reason::ClientRefused, "ci"));
-            answers.facts(2).blocked_clients = vec![blocked.to_owned()];
+            answers.facts(2).blocked_callers = vec![blocked.to_owned()];
         }));
         incident.severity
     };
 
     assert_eq!(severity_with("ci"), Severity::Critical);
     assert_eq!(severity_with("nightly"), Severity::Warning);
+}
+
+#[test]
+fn a_refused_worker_is_a_warning_only_until_it_is_back() {
+    for reason in [Reason::WorkerRefused, Reason::HandshakeFails] {
+        let severity_with = |blocked: &[&str]| {
+            let incident = only(told(|answers| {
+                node_states(answers, 2, reason, "10.0.0.9");
+                answers.facts(2).blocked_callers = blocked.iter().map(|host| (*host).to_owned()).collect();
+            }));
+            incident.severity
+        };
+
+        assert_eq!(severity_with(&["10.0.0.9"]), Severity::Warning);
+        assert_eq!(severity_with(&[]), Severity::Info);
+    }
+}
+
+#[test]
+fn a_refusal_is_no_warning_of_its_own_before_the_waiting_tasks_make_an_incident() {
+    let (_, findings) = crate::fixture::Scene::new(3).round(|answers| {
+        super::unplaceable_tasks::stop_workers(answers, 1, 0, 1_000);
+        node_states(answers, 2, Reason::HandshakeFails, "10.0.0.9");
+        answers.facts(2).blocked_callers = vec!["10.0.0.9".to_owned()];
+    });
+
+    let refusal = findings.iter().find(|finding| finding.is_refusal()).unwrap();
+    assert_eq!(refusal.severity, Severity::Info);
 }
 
 #[test]

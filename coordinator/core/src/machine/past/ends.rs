@@ -4,6 +4,7 @@
 
 use crate::command::{RunSpec, TestTally, WorkerSpec};
 use crate::machine::survey::TaskKind;
+use crate::machine::workers::Worker;
 use crate::machine::{Demand, Machine, Spec, WorkerStatus};
 use crate::outcomes::{Attempt, SampledTask};
 use api::outcome::Outcome;
@@ -119,6 +120,15 @@ impl Machine {
                     || self.workers.values().any(|worker| worker.standing == WorkerStatus::Lost)
             }
         }
+    }
+
+    /// Like [`Machine::misses_worker`], but another worker on this one's host counts too, since they share an address.
+    pub fn misses_worker_beside(&self, worker_id: Option<&str>) -> bool {
+        let host = worker_id.and_then(|id| self.workers.get(id)?.spec.host.as_deref());
+        let is_gone_from_host = |worker: &Worker| {
+            worker.standing.is_gone() && !worker.spec.is_limited() && worker.spec.host.as_deref() == host
+        };
+        self.misses_worker(worker_id) || (host.is_some() && self.workers.values().any(is_gone_from_host))
     }
 
     /// Counts the active and held workers that would take a task with one of these demands.
