@@ -348,8 +348,10 @@ fn harm_of(symptom: &Symptom, bad: &[&Occasion]) -> Harm {
     } else {
         // A worker that skips tests or is slow is still of use, as long as it gives results that hold.
         let is_useless = |occasion: &&&Occasion| {
-            let misses_deadlines = symptom.outcome == Outcome::Overdue && !occasion.failures.is_empty();
-            misses_deadlines || !occasion.part.has_results
+            let is_slow = symptom.outcome == Outcome::Overdue;
+            let misses_deadlines = is_slow && !occasion.failures.is_empty();
+            let may_still_deliver = is_slow && occasion.run.end.is_none();
+            misses_deadlines || (!occasion.part.has_results && !may_still_deliver)
         };
         bad.iter().filter(is_useless).map(|occasion| occasion.index).collect()
     };

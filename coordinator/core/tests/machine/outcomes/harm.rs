@@ -2,6 +2,7 @@
 
 use super::*;
 use api::outcome::RedProject;
+use coordinator_core::outcomes::RunProgress;
 
 pub const CI_ON_MAIN: &str = "starter=ci branch=main branch_role=main";
 const REFUSED: &str = "HTTP Error 401: Unauthorized";
@@ -323,6 +324,27 @@ fn a_worker_that_slows_down_is_shared_harm_once_it_misses_deadlines() {
     let setback = only(&team);
     assert_eq!((setback.outcome, setback.harm, setback.is_fault), (Outcome::Overdue, Harm::Shared, false));
     assert!(setback.evidence.contains("with the error"), "{}", setback.evidence);
+}
+
+#[test]
+fn a_slow_worker_is_of_no_use_to_a_run_only_once_that_has_ended_without_its_results() {
+    let mut team = with_ci_on_main();
+    team.slowness.insert("b", 12);
+    team.run(4, green);
+
+    team.preparation_ms = 60_000;
+    for _ in 0..3 {
+        team.begin_run();
+        team.record("b", Outcome::Passed, Batch::default());
+        team.passes(&Try { worker: "a", run: 0, test: 0, is_rerun: false }, &green);
+    }
+    team.judge();
+    assert_eq!(only(&team).harm, Harm::Limited);
+
+    team.now_ms += team.pause_ms;
+    team.outcomes.settle(team.now_ms, |_| RunProgress::Passed);
+    team.judge();
+    assert_eq!(only(&team).harm, Harm::Shared);
 }
 
 fn harm_of_failing_tasks(farm: &Farm) -> Option<Harm> {

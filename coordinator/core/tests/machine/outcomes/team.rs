@@ -50,6 +50,8 @@ pub struct Team {
     pub unready: BTreeMap<&'static str, Outcome>,
     /// How many times as long a worker takes.
     pub slowness: BTreeMap<&'static str, u64>,
+    /// How long a worker takes to get ready.
+    pub preparation_ms: u64,
     pub ever_at_fault: BTreeSet<String>,
     pub totals: RunTotals,
     pub now_ms: u64,
@@ -75,10 +77,7 @@ impl Team {
     /// Makes `count` runs. `error_of` says whether a try fails, and how.
     pub fn run(&mut self, count: u64, error_of: impl Fn(&Try) -> Option<String>) {
         for _ in 0..count {
-            self.run += 1;
-            self.spec = Arc::new(self.describe_run());
-            self.now_ms += self.run_ms;
-
+            self.begin_run();
             let progress = self.run_once(&error_of);
             if matches!(progress, RunProgress::Passed | RunProgress::Failed) {
                 let is_red = progress == RunProgress::Failed;
@@ -95,6 +94,12 @@ impl Team {
             let faults = self.setbacks().into_iter().filter(|setback| setback.is_fault);
             self.ever_at_fault.extend(faults.map(|fault| format!("{:?} {}", fault.names, fault.evidence)));
         }
+    }
+
+    pub fn begin_run(&mut self) {
+        self.run += 1;
+        self.spec = Arc::new(self.describe_run());
+        self.now_ms += self.run_ms;
     }
 
     pub fn judge(&mut self) {
@@ -150,7 +155,7 @@ impl Team {
         progress
     }
 
-    fn passes(&mut self, attempt: &Try, error_of: &impl Fn(&Try) -> Option<String>) -> bool {
+    pub fn passes(&mut self, attempt: &Try, error_of: &impl Fn(&Try) -> Option<String>) -> bool {
         let message = error_of(attempt);
         let outcome = match message {
             None => TestOutcome::Passed,
@@ -197,12 +202,14 @@ impl Team {
             ..SampledTask::default()
         });
 
+        let tests_ms = batch.results.iter().map(|result| result.seconds as u64 * 1_000).sum();
+        let took_ms = if batch.results.is_empty() { self.preparation_ms } else { tests_ms };
         self.outcomes.record(&Attempt {
             submitted_ms: self.now_ms - self.run_ms,
             worker: Arc::clone(&self.workers[worker]),
             outcome,
             error: if outcome == Outcome::NotStarted { Some("No space left".into()) } else { None },
-            took_ms: batch.results.iter().map(|result| result.seconds as u64 * 1_000).sum(),
+            took_ms,
             ended_ms: self.now_ms,
             sample,
             batch: Some(Batch { run_id: self.run.to_string(), origin, ..batch }),
