@@ -237,7 +237,7 @@ fn a_refused_worker_is_a_warning_only_until_it_is_back() {
 #[test]
 fn a_refusal_is_no_warning_of_its_own_before_the_waiting_tasks_make_an_incident() {
     let (_, findings) = crate::fixture::Scene::new(3).round(|answers| {
-        super::unplaceable_tasks::stop_workers(answers, 1, 0, 1_000);
+        super::unplaceable_tasks::stop_workers(answers, 2, 0, 1_000);
         node_states(answers, 2, Reason::HandshakeFails, "10.0.0.9");
         answers.facts(2).blocked_callers = vec!["10.0.0.9".to_owned()];
     });
