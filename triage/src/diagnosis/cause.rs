@@ -49,7 +49,8 @@ pub enum Property {
     Critical,
     /// It lies outside the process, and takes some time to be detected. So a restart only hides it for a while.
     SurvivesRestart,
-    /// It is about workers, tasks or clients. While its incident is above `Info`, the headline says that runs are affected.
+    /// It is about workers, tasks or clients, or delays every write. While its incident is above `Info`, the headline says
+    /// that runs are affected.
     AffectsRuns,
 }
 
@@ -521,7 +522,7 @@ causes! {
         headline: "The disks of most nodes are so slow that the cluster can't keep a leader",
         meaning: "A majority of the voters needs longer to sync the log than an election may take.",
         instruction: "On the hosts of NODE, see what keeps the disks busy with `iostat -x 1`. Shared storage and a limit on IOPS are common causes. A restart does not help.",
-        properties: [Stops, HasSteps, Unsettles, BlocksElection],
+        properties: [Stops, HasSteps, Unsettles, BlocksElection, AffectsRuns],
         explains: [SLOWNESS, &[SlowDisk]],
     }
     SlowNetwork {
@@ -532,7 +533,7 @@ causes! {
         headline: "The network between the nodes is too slow to keep a leader",
         meaning: "Round trips to a majority of the voters take longer than an election may.",
         instruction: "Unless you can make the network faster, raise election_timeout_min and election_timeout_max on every node. To get values that fit, go to a node's host and run `coordinator --config node.json --check-peers` in the folder of its config (/etc/holdfast with the package).",
-        properties: [Stops, HasSteps, Unsettles, BlocksElection],
+        properties: [Stops, HasSteps, Unsettles, BlocksElection, AffectsRuns],
         explains: [SLOWNESS, &[SlowLink, ClientPath]],
     }
     SlowDisk {

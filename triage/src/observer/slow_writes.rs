@@ -139,3 +139,22 @@ fn one_burst_of_late_writes_is_no_incident() {
         assert_eq!(site.rounds(1, 2.0, [1.0; 3], |_| {}).findings, []);
     }
 }
+
+#[test]
+fn the_headline_holds_still_while_slow_writes_come_and_go() {
+    for (sync_ms, cause) in [([300.0, 1.0, 1.0], SlowDisk), ([2000.0; 3], SlowDisks)] {
+        let mut site = Site::new(1);
+        let report_timers = |answers: &mut Answers| {
+            (1..=3).for_each(|n| answers.service(n).election_timeout_ms = 500);
+        };
+        for _ in 0..3 {
+            site.rounds(14, 300.0, sync_ms, report_timers);
+            site.rounds(4, 2.0, sync_ms, report_timers);
+        }
+
+        let verdict = crate::verdict::Verdict::of(&site.rounds(1, 2.0, sync_ms, report_timers));
+        let causes = Vec::from_iter(verdict.incidents.iter().map(|incident| incident.cause.as_str()));
+        assert_eq!(causes, [cause.as_str()]);
+        assert!(verdict.service.runs_affected, "{cause:?}: {}", verdict.service.headline);
+    }
+}

@@ -15,6 +15,7 @@
 
 use super::memory::is_starting;
 use super::{ClusterView, Memory, NodeState, NodeView, probes, reporting};
+use crate::detectors::detail::Detail;
 use crate::detectors::finding::{Finding, Severity};
 use crate::diagnosis::cause::Property;
 use crate::evidence::episode::Episode;
@@ -40,6 +41,8 @@ pub(crate) const SILENT_MS: u64 = 1_500;
 const NO_WORK: &str = "No tests are running";
 /// How the headline begins while outages come and go.
 const INTERMITTENT: &str = "Not accepting tasks reliably";
+/// How the headline names writes that miss the latency objective.
+const SLOW_WRITES: &str = "submissions are slow";
 const COMMITS_NOTHING: &str = "leads, but commits nothing";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -107,7 +110,7 @@ pub struct ServiceHealth {
     /// Whether short outages keep returning. `state` says whether there is one at this moment.
     #[serde(default)]
     pub intermittent: bool,
-    /// Whether tasks are accepted, but an incident about workers, tasks or clients is open.
+    /// Whether tasks are accepted, but writes are slow, or an incident about workers, tasks or clients is open.
     #[serde(default)]
     pub runs_affected: bool,
 }
@@ -149,14 +152,17 @@ impl ServiceHealth {
             let reason = finding.condition_reason().and_then(Reason::parse);
             let is_caller_refused = matches!(reason, Some(ClientRefused | WorkerRefused | HandshakeFails));
             let is_address_blocked = finding.cause == crate::Cause::ClientPath && finding.nodes.is_empty();
-            finding.severity > Severity::Info
-                && (finding.cause.is(Property::AffectsRuns) || is_caller_refused || is_address_blocked)
+            let are_clients_hit =
+                is_caller_refused || is_address_blocked || finding.detail == Detail::SlowWrites;
+            finding.severity > Severity::Info && (finding.cause.is(Property::AffectsRuns) || are_clients_hit)
         };
         let Some(finding) = findings.into_iter().find(affects_runs) else { return };
 
         self.runs_affected = self.state.accepts_tasks();
         if self.runs_affected && !self.work_stalled && !self.intermittent {
-            self.headline = format!("{}: {}", self.title(), finding.title());
+            let are_writes_slow = finding.detail == Detail::SlowWrites;
+            let harm = if are_writes_slow { SLOW_WRITES.to_owned() } else { finding.title() };
+            self.headline = format!("{}: {harm}", self.title());
         }
     }
 
@@ -190,11 +196,11 @@ impl ClusterView {
     /// Says in the headline that writes miss the latency objective, unless it says something graver. `findings` are the
     /// detectors' own, because the diagnosis may fold the one that shows it into another cause.
     pub(crate) fn note_slow_writes(&mut self, findings: &[Finding]) {
-        let are_slow = findings.iter().any(|finding| finding.detail == crate::Detail::SlowWrites);
+        let are_slow = findings.iter().any(|finding| finding.detail == Detail::SlowWrites);
         let service = &mut self.service;
         if are_slow && service.state.accepts_tasks() && !service.work_stalled && !service.intermittent {
             service.runs_affected = true;
-            service.headline = format!("{}: submissions are slow", service.title());
+            service.headline = format!("{}: {SLOW_WRITES}", service.title());
         }
     }
 
