@@ -87,7 +87,19 @@ pub fn is_private<'a>(runs: impl IntoIterator<Item = &'a Provenance>) -> bool {
     is_one_branch || is_one_person
 }
 
-/// The runs in which a test has failed for more than one side branch or person, as positions in `runs`.
+/// Whether all these runs may test one change. Besides private runs, that is so for one person's runs together with one
+/// side branch: people also edit on their own main or on a detached checkout, and then push to a branch.
+fn may_test_one_change(runs: &[&Provenance]) -> bool {
+    let is_on_one_branch_but_for = |author: &Starter| {
+        let others = || runs.iter().copied().filter(|run| run.starter != *author);
+        others().all(|run| run.starter == Starter::Ci) && is_private(others())
+    };
+
+    let author = runs.iter().map(|run| &run.starter).find(|starter| matches!(starter, Starter::Person(_)));
+    is_private(runs.iter().copied()) || author.is_some_and(is_on_one_branch_but_for)
+}
+
+/// The runs in which a test has failed for more than one change, as positions in `runs`.
 ///
 /// Unrelated mistakes often end in the same words, such as "assert False". So the `failures` of one error, each with the
 /// position of its run, stay private until somebody else has the same test fail in that way.
@@ -100,7 +112,10 @@ pub(super) fn runs_with_shared_failures<'a>(
         by_test.entry(failure.test).or_default().insert(index);
     }
 
-    by_test.retain(|_, indexes| !is_private(indexes.iter().map(|index| &runs(*index).origin.provenance)));
+    by_test.retain(|_, indexes| {
+        let provenances = Vec::from_iter(indexes.iter().map(|index| &runs(*index).origin.provenance));
+        !may_test_one_change(&provenances)
+    });
     by_test.into_values().flatten().collect()
 }
 

@@ -160,6 +160,25 @@ fn one_error_in_half_of_the_runs_is_shared_across_branches_and_where_nobody_can_
 }
 
 #[test]
+fn a_mistake_that_is_made_on_a_persons_main_and_pushed_to_a_branch_is_private() {
+    for (ci_labels, is_shared) in [(ci_on("fix"), false), ("starter=ci".to_owned(), true)] {
+        let mut team = with_ci_on_main();
+
+        for _ in 0..4 {
+            team.user = "ann";
+            team.labels = "starter=person branch=main branch_role=main".into();
+            team.run(1, refused);
+
+            team.user = "ci";
+            team.labels.clone_from(&ci_labels);
+            team.run(1, refused);
+        }
+
+        assert_eq!(red_project(&team).is_some(), is_shared, "{ci_labels}");
+    }
+}
+
+#[test]
 fn branches_that_break_different_tests_in_the_same_words_stay_private() {
     let mut team = with_ci_on_main();
 

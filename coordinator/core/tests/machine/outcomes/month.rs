@@ -15,6 +15,8 @@ const USUAL_RUN_MS: u64 = 4 * 60_000;
 const HOUR_MS: u64 = 3_600_000;
 /// Unrelated mistakes often end in the same words.
 const ERRORS: [&str; 3] = ["assert False", "KeyError: 'currency'", "assert 1 == 2"];
+/// More mistakes than are made in the life of a side branch.
+const RECENT_MISTAKES: usize = 20;
 
 /// A mistake in a commit, which breaks a few tests on all workers or only on the Macs.
 #[derive(Clone, Copy)]
@@ -38,6 +40,7 @@ struct Month {
     seed: u64,
     draws: u64,
     topics: [Topic; PEOPLE.len()],
+    mistakes: Vec<Mistake>,
     mistake_on_main: Option<Mistake>,
     red_commits_on_main: u64,
     /// How often main has become red for three commits, and how often a warning has begun.
@@ -59,6 +62,7 @@ impl Month {
             seed,
             draws: 0,
             topics: Default::default(),
+            mistakes: Vec::new(),
             mistake_on_main: None,
             red_commits_on_main: 0,
             lasting_breakages: 0,
@@ -71,10 +75,18 @@ impl Month {
         hash_of((self.seed, self.draws)) % bound
     }
 
+    /// Two recent mistakes never break the same test in the same words. Nothing could tell that from a shared cause.
     fn new_mistake(&mut self, needs_mac: bool) -> Mistake {
-        let first_test = self.below(TESTS - 3);
-        let error = ERRORS[self.below(3) as usize];
-        Mistake { first_test, error, needs_mac }
+        loop {
+            let first_test = self.below(TESTS - 3);
+            let error = ERRORS[self.below(3) as usize];
+            let mut recent = self.mistakes.iter().rev().take(RECENT_MISTAKES);
+            if !recent.any(|other| other.error == error && other.first_test.abs_diff(first_test) < 3) {
+                let mistake = Mistake { first_test, error, needs_mac };
+                self.mistakes.push(mistake);
+                return mistake;
+            }
+        }
     }
 
     /// A person edits a side branch, runs the tests, and pushes. A third of the branches are red.
@@ -165,7 +177,7 @@ fn a_month_of_a_teams_work_warns_only_of_a_main_that_stays_red() {
         |name, default| std::env::var(name).map_or(default, |number: String| number.parse().unwrap());
     let first_seed = number("HOLDFAST_SEED", 0);
 
-    for seed in first_seed..first_seed + number("HOLDFAST_SEEDS", 1) {
+    for seed in first_seed..first_seed + number("HOLDFAST_SEEDS", 8) {
         let mut month = Month::new(seed);
         for day in 1..=WORKING_DAYS {
             for _ in 0..PUSHES_A_DAY {
