@@ -9,7 +9,6 @@
 mod changes;
 mod series;
 mod service_time;
-mod unattended;
 mod verdict;
 
 use crate::config::Links;
@@ -24,12 +23,12 @@ use parking_lot::Mutex;
 use program::text::without_markup;
 use series::{Evidence, ExportedFindings, label};
 use service_time::ServiceTime;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use triage::evidence::cluster_view::ServiceState;
 use triage::evidence::report::seconds_between;
 use triage::observer::Round;
 use triage::{ClusterView, NodeReport};
-use unattended::Unattended;
 
 /// An incident is exported this long after its end, so that even the shortest is scraped.
 const EXPORT_ENDED_SECONDS: f64 = 120.0;
@@ -63,8 +62,6 @@ pub struct MonitorMetrics {
     verdict_rows: Rows,
     /// How long the service has been in each state.
     service_time: Arc<Mutex<ServiceTime>>,
-    /// How long each incident has needed an operator.
-    unattended: Mutex<Unattended>,
     /// Remembers the exported findings, so that those that have ended are exported as 0.
     exported_findings: Mutex<ExportedFindings>,
     /// The evidence that is exported for each finding.
@@ -92,6 +89,7 @@ impl MonitorMetrics {
         let round_rows = Rows::default();
         for metric in [
             &declared::MONITOR_ANOMALIES,
+            &declared::MONITOR_ALERT,
             &declared::MONITOR_EVIDENCE,
             &declared::MONITOR_SERVICE,
             &declared::MONITOR_REPAIRING,
@@ -135,7 +133,6 @@ impl MonitorMetrics {
             round_rows,
             verdict_rows,
             service_time,
-            unattended: Mutex::default(),
             exported_findings: Mutex::default(),
             evidence: Mutex::default(),
             own,
@@ -193,7 +190,7 @@ impl MonitorMetrics {
     /// Exports the verdict of a round.
     pub fn show_verdict(&self, model: &PageModel) {
         self.service_time.lock().take(model.view.service.state, model.view.at, model.interval);
-        *self.verdict_rows.lock() = verdict::rows(model, &mut self.unattended.lock());
+        *self.verdict_rows.lock() = verdict::rows(model);
     }
 
     /// Replaces the exported rows with those of this round.
@@ -210,12 +207,21 @@ impl MonitorMetrics {
         *self.round_rows.lock() = rows;
     }
 
-    /// The number of findings by kind, node and severity. A finding that is over has a row with 0.
+    /// The findings and the alerts by kind, node and severity. Those that are over have a row with 0.
     fn finding_rows(&self, round: &Round) -> Vec<Row> {
-        let counts = self.exported_findings.lock().count_round(&round.findings, &round.view);
+        let firing = series::firing_alerts(round);
+        let mut exported = self.exported_findings.lock();
+        exported.remember(firing.iter().cloned(), round.view.at);
+        let counts = exported.count_round(&round.findings, &round.view);
+
         let mut rows = Vec::new();
-        for ((kind, node, severity), count) in counts {
-            rows.push(row(&declared::MONITOR_ANOMALIES, &[kind, &node, severity], count));
+        for ((kind, node, severity), count) in &counts {
+            rows.push(row(&declared::MONITOR_ANOMALIES, &[kind, node, severity], *count));
+        }
+
+        let graded = counts.keys().filter(|(_, _, severity)| *severity != triage::Severity::Info.as_str());
+        for labels @ (kind, node, severity) in BTreeSet::from_iter(graded.chain(&firing)) {
+            rows.push(row(&declared::MONITOR_ALERT, &[kind, node, severity], firing.contains(labels).into()));
         }
         rows
     }

@@ -24,7 +24,6 @@ use crate::act::Actuators;
 use crate::act::admin::Authority;
 use crate::act::executor::Executor;
 use crate::act::lease::LeaseKeeper;
-use crate::act::outbox::Alert;
 use crate::act::sender;
 use crate::audit::Audit;
 use crate::audit::record::{DAEMON, Event, Phase, Record};
@@ -153,8 +152,6 @@ pub struct Driver {
     drill: Option<api::drill::Drill>,
     /// The value of the label `cluster` in this cluster's alerts, if the config names it.
     cluster_label: Option<String>,
-    /// Since when the audit can't be written.
-    halted_since_ms: Option<u64>,
     /// By node, the pid whose exit wakes the loop, and the task that waits for that exit. `None` if exits are not
     /// watched.
     exits: Option<BTreeMap<String, (u32, AbortHandle)>>,
@@ -218,7 +215,6 @@ impl Driver {
             lease,
             drill: None,
             cluster_label: loaded.config.alerts.labels.get("cluster").cloned(),
-            halted_since_ms: None,
             exits: None,
             traces: RepairTraces::default(),
             triggers: triggers::Triggers::default(),
@@ -484,6 +480,8 @@ impl Driver {
         }
 
         self.shared.published.read().add_retry_commands(&mut decision.plans);
+        let restored = std::mem::take(&mut self.shared.published.write().restored_alerts);
+        reporting::restore(&mut self.ledger, &restored, observation.cluster.at);
         let report = reporting::report(&mut self.ledger, &round, &mut decision);
         (decision, report)
     }
@@ -496,15 +494,11 @@ impl Driver {
             audit_error.map(|why| format!("the audit can't be written: nothing is repaired: {why}"));
         Reason::RepairHalted.about("").set(message, "Free space in `recovery_dir`, or make it writable.");
         if audit_error.is_none() {
-            self.halted_since_ms = None;
             return;
         }
 
         for plan in decision.start.drain(..) {
             self.tracker.drop_repair(&plan.id);
-        }
-        if self.halted_since_ms.is_none() {
-            self.halted_since_ms = Some(self.clock.now_ms());
         }
     }
 
@@ -526,14 +520,9 @@ impl Driver {
         halted: Option<String>,
     ) {
         let history = self.audit.history();
-        if let Some(why) = &halted
-            && let Some(since_ms) = self.halted_since_ms
-        {
-            alerts.push(Alert::halted(
-                format!("nothing is repaired while the audit can't be written: {why}"),
-                since_ms,
-            ));
-        }
+        let why_halted =
+            halted.as_ref().map(|why| format!("nothing is repaired while the audit can't be written: {why}"));
+        alerts.extend(self.shared.published.write().halt.update(why_halted, self.clock.now()));
         // If an alert already reports that this host's disk is full or failing, the halt needs no alert of its own.
         sender::leave_halt_to_disk(&mut alerts, |node| self.actuators.shares_disk_with(node));
         // If no node answers, the daemons can't hear each other, so each one alerts about its own host.

@@ -25,7 +25,7 @@ use triage::account::Account;
 use triage::account::resolution::Present;
 use triage::evidence::cluster_view::{ServiceHealth, ServiceState};
 use triage::ledger::identity::{End, Subject};
-use triage::ledger::{Accounts, Claim, Ledger, RepairState, Source, Stored};
+use triage::ledger::{Accounts, Claim, Ledger, RepairState, Source, Stored, Unclosed};
 use triage::verdict::{IncidentSummary, Verdict};
 use triage::{Finding, Incident};
 
@@ -36,12 +36,22 @@ pub struct Report {
     pub verdict: Verdict,
     /// The state of the service and its headline, as the daemon itself sees them.
     pub service: ServiceHealth,
-    /// Every open incident that no operator has taken over.
+    /// Every incident that has not closed. One that an operator has taken over is listed only if it has escalated since.
     pub alerts: Vec<Alert>,
     /// The ids of the open incidents that operators have taken over.
     pub taken_over: Vec<String>,
     /// The cluster's present state, for the messages about incidents that have ended.
     pub present: Present,
+}
+
+/// Enters the alerts that the daemon had before its restart into the ledger. They would otherwise get their all-clear
+/// before the detectors have found their faults again.
+pub fn restore(ledger: &mut Ledger, alerts: &[Alert], at: jiff::Timestamp) {
+    for alert in alerts {
+        if let Some((id, subject)) = alert.incident.as_ref().zip(alert.subject()) {
+            ledger.restore(id, subject, &alert.escalations, at);
+        }
+    }
 }
 
 /// Enters a round into the ledger, and gives the decision's plans and records the ids of their incidents.
@@ -65,7 +75,7 @@ pub fn report(ledger: &mut Ledger, round: &Round<'_>, decision: &mut Decision) -
     assign_incidents(ledger, round, &accounts.claims, decision);
 
     // Keep watching during a pause of a fault, or its next spell would fall between two rounds.
-    if ledger.has_flickering_incident(view) {
+    if ledger.expects_relapse(view) {
         decision.pace = decision.pace.max(CheckUrgency::Watching);
     }
 
@@ -75,20 +85,25 @@ pub fn report(ledger: &mut Ledger, round: &Round<'_>, decision: &mut Decision) -
         |verdict: &Verdict| verdict.service.state != ServiceState::Unknown && verdict.needs_operator();
     let verdict = observation.monitor.clone().filter(asks_for_operator).unwrap_or(own_verdict);
 
-    let open = ledger.open().filter(|(id, finding)| !is_taken_over(id, finding, history));
-    let alerts = open.map(|(id, finding)| {
-        let seen_now = incidents.iter().find(|incident| incident.finding == *finding);
-        alert(id, finding, seen_now, &decision.plans, round)
-    });
-    let taken_over = ledger.open().filter(|(id, finding)| is_taken_over(id, finding, history));
+    let mut alerts = Vec::new();
+    let mut taken_over = Vec::new();
+    for mut unclosed in ledger.unclosed() {
+        let is_taken_over = is_taken_over(&unclosed.id, &unclosed.finding, history);
+        let since_take_over = ledger.escalations_since_take_over(&unclosed.id, is_taken_over);
+        if is_taken_over && since_take_over.is_empty() {
+            taken_over.push(unclosed.id);
+            continue;
+        }
+        if is_taken_over {
+            unclosed.escalations = since_take_over;
+        }
 
-    Report {
-        alerts: alerts.collect(),
-        verdict,
-        service,
-        taken_over: taken_over.map(|(id, _)| id.clone()).collect(),
-        present: Present::of(&observation.cluster),
+        let seen_now =
+            incidents.iter().find(|incident| !unclosed.has_ended && incident.finding == unclosed.finding);
+        alerts.push(alert(unclosed, seen_now, is_taken_over, &decision.plans, round));
     }
+
+    Report { alerts, verdict, service, taken_over, present: Present::of(&observation.cluster) }
 }
 
 /// Gives each plan, and the records about it, the id of its incident. `claims` begins with one claim for each plan.
@@ -164,6 +179,7 @@ fn repaired_incident(record: &Record, history: &IncidentHistory) -> Option<Store
         nodes: open.nodes.clone(),
         project: None,
         end,
+        escalations: Vec::new(),
     })
 }
 
@@ -180,21 +196,24 @@ fn is_taken_over(id: &String, finding: &Finding, history: &IncidentHistory) -> b
     faults.peek().is_some() && faults.all(|open| open.acknowledged)
 }
 
-/// The alert for an open incident.
+/// The alert for an incident that has not closed.
 ///
-/// `seen_now` is the incident as this round has found it. It is `None` if the incident is open only because its end is not
+/// `seen_now` is the incident as this round has found it. It is `None` if the incident is cooling, or if its end is not
 /// proven yet. Such an alert does not ask for an operator.
 fn alert(
-    id: &str,
-    finding: &Finding,
+    unclosed: Unclosed,
     seen_now: Option<&Incident>,
+    has_outgrown_take_over: bool,
     all_plans: &[PlanView],
     round: &Round<'_>,
 ) -> Alert {
-    let plans = plans_for_incident(id, finding, all_plans);
+    let Unclosed { id, former_ids, finding, escalations, has_ended, .. } = unclosed;
+    let finding = &finding;
+    let plans = plans_for_incident(&id, finding, all_plans);
     let main_plan = most_urgent_plan(&plans, round);
 
-    let is_muted = is_muted(finding, &plans, round);
+    let is_muted = !round.policy.rule(finding.kind).escalate
+        || (wait_by_order(&plans, round) && !has_outgrown_take_over);
     let for_operator = seen_now.filter(|incident| incident.needs_person() && !is_muted);
 
     // Prefer the plan's evidence, except for a refused token. Plans are made without the informational findings that
@@ -210,17 +229,21 @@ fn alert(
 
     Alert {
         id: main_plan.map_or_else(|| id_without_plan(finding), |plan| plan.id.clone()),
-        incident: Some(id.to_owned()),
+        incident: Some(id),
+        former_ids,
         kind: finding.kind.as_str().to_owned(),
         cause: Some(finding.cause),
         is_explained: finding.detail.explains_cause(),
         is_remembered: seen_now.is_some_and(|incident| !incident.is_detected),
+        has_ended,
         title: finding.title(),
         nodes: finding.nodes.clone(),
         project: finding.project().map(str::to_owned),
         why: for_operator.map(|incident| reason_and_advice(incident, main_plan, round)).unwrap_or_default(),
         evidence: evidence.clone(),
         severity: finding.severity,
+        present_severity: None,
+        escalations,
         since_ms,
         asks_since_ms: for_operator
             .map(|incident| round.observation.at_ms.saturating_sub(incident.waited_ms)),
@@ -249,15 +272,8 @@ fn most_urgent_plan<'a>(plans: &[&'a PlanView], round: &Round<'_>) -> Option<&'a
     })
 }
 
-/// Whether an alert must not ask for an operator. That is so in two cases:
-///
-/// - The policy does not escalate this kind of fault.
-/// - All of the incident's plans wait because an operator has said so. That operator already knows why nothing happens.
-fn is_muted(finding: &Finding, plans: &[&PlanView], round: &Round<'_>) -> bool {
-    if !round.policy.rule(finding.kind).escalate {
-        return true;
-    }
-
+/// Whether all of an incident's plans wait because an operator has said so. That operator knows why nothing happens.
+fn wait_by_order(plans: &[&PlanView], round: &Round<'_>) -> bool {
     let waits_by_order = |plan: &PlanView| {
         let is_ordered =
             plan.acknowledged || matches!(plan.gate, Some(Gate::Stopped | Gate::Maintenance | Gate::DryRun));

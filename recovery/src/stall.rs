@@ -5,7 +5,7 @@
 //!
 //! Invariant: a stalled daemon says so, alerts operators, and leaves the lease and its incidents to the other daemons.
 
-use crate::act::outbox::Alert;
+use crate::act::outbox::HALTED_KIND;
 use crate::observe::Clock;
 use crate::status::Shared;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub async fn watch(shared: Arc<Shared>, clock: Clock, interval: Duration, releas
         let mut published = shared.published.write();
         waited = if published.last_round_at == last_round_at { waited + TICK } else { Duration::ZERO };
         last_round_at = published.last_round_at;
-        if waited < limit || published.is_stalled {
+        if waited < limit {
             continue;
         }
 
@@ -37,11 +37,14 @@ pub async fn watch(shared: Arc<Shared>, clock: Clock, interval: Duration, releas
             "the daemon has finished no round for over {} s, so what it shows is old; check the disks of `recovery_dir` and of its nodes, then restart it",
             limit.as_secs()
         );
-        program::diagnosed!("unguarded", error, "nothing is repaired: {why}");
-        let alert = Alert::halted(format!("nothing is repaired: {why}"), clock.now_ms());
+        let alert = published.halt.update(Some(format!("nothing is repaired: {why}")), clock.now());
         let alerts = published.alerts.get_or_insert_default();
-        alerts.retain(|other| other.id != alert.id);
-        alerts.push(alert);
+        alerts.retain(|other| other.kind != HALTED_KIND);
+        alerts.extend(alert);
+        if published.is_stalled {
+            continue;
+        }
+        program::diagnosed!("unguarded", error, "nothing is repaired: {why}");
 
         // What the last round found is out of date, so the daemon stops showing it.
         published.is_stalled = true;

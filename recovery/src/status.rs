@@ -20,7 +20,9 @@ pub use known_daemons::{Confirmations, KnownDaemons};
 
 use crate::act::alert_messages::Ending;
 use crate::act::alert_path::AlertPath;
+use crate::act::halt::HaltAlert;
 use crate::act::outbox::Alert;
+use crate::act::shared_pages::{Listings, pages_from_ids};
 use crate::act::test_alert::TestAlert;
 use crate::audit::incident_history::IncidentHistory;
 use crate::audit::record::Record;
@@ -32,6 +34,7 @@ use crate::observe::observation::Observation;
 use api::check_in::{CheckInAnswer, DaemonFacts, FullCheckIn};
 use api::holds::Holds;
 use api::name::one_line;
+use api::page::SentPage;
 use api::repair::{Blocker, Explanation, HostCommand, Repair};
 use api::repair_orders::{Pause, Pauses, Retry, released_form};
 use api::service::{CheckIn, DaemonContact, MAX_NOTE_CHARS, MAX_NOTES, RepairPause};
@@ -140,8 +143,12 @@ pub struct PublishedStatus {
     pub unwatched: BTreeSet<String>,
     /// No node answers, and the daemon can't say why.
     pub blind: bool,
-    /// The open alerts. `None` before the first round.
+    /// The alerts of the incidents that have not closed. `None` before the first round.
     pub alerts: Option<Vec<Alert>>,
+    /// The alerts that the receivers' outboxes had at the daemon's start. The first round takes them into the ledger.
+    pub restored_alerts: Vec<Alert>,
+    /// The alert about the daemon itself.
+    pub halt: HaltAlert,
     /// The headline and the next step that are sent with the alerts.
     pub verdict: Option<Verdict>,
     /// The ids of the open incidents that operators have taken over.
@@ -190,12 +197,14 @@ pub struct PublishedStatus {
     pub round_state: Option<(DaemonState, Instant)>,
     /// What the other running daemons have said, by their ids.
     pub other_states: BTreeMap<String, DaemonState>,
-    /// The [`DaemonFacts::alert_ids`] of those daemons, by their ids.
-    pub other_alert_ids: BTreeMap<String, BTreeMap<String, String>>,
+    /// The pages that those daemons list.
+    pub other_pages: Listings,
     /// The name of this daemon's webhook. `None` if other daemons should send the alerts in its place.
     pub webhook: Option<String>,
     /// The open alerts that have been sent to the webhook.
     pub alerted: Vec<Alert>,
+    /// The pages that this daemon lists in its check-ins.
+    pub pages: Vec<SentPage>,
 }
 
 impl PublishedStatus {
@@ -250,6 +259,7 @@ impl PublishedStatus {
             .iter()
             .filter_map(|alert| Some((alert.incident.clone()?, alert.id.clone())))
             .collect();
+        facts.pages.clone_from(&self.pages);
         facts.bound();
         check_in.facts = Some(facts);
 
@@ -320,8 +330,8 @@ impl PublishedStatus {
 
     /// An entry for each alert that this daemon has sent about one of its `guarded` nodes, while it repairs that node.
     ///
-    /// Such an alert stops asking for an operator while the node is down or restarts. Without this entry, the other
-    /// daemons would no longer see that the alert was sent, and one of them would send it again.
+    /// Such an alert stops asking for an operator while the node is down or restarts. Without this entry, daemons of
+    /// release 0.4.0 would no longer see that the alert was sent, and one of them would send it again.
     fn sent_alerts_under_repair(&self, guarded: &[String]) -> Vec<HeldIncident> {
         let is_under_repair = |node: &String| {
             guarded.contains(node) && self.repairs.iter().any(|(repair, _)| repair.nodes.contains(node))
@@ -360,7 +370,7 @@ impl PublishedStatus {
     pub fn shown_plans(&self) -> Vec<PlanView> {
         let mut plans = self.plans.clone();
         for plan in &mut plans {
-            let mut alerts = self.alerts.iter().flatten();
+            let mut alerts = self.alerts.iter().flatten().filter(|alert| !alert.has_ended);
             let Some((alert, cause)) = alerts.find_map(|alert| Some((alert, better_cause(plan, alert)?)))
             else {
                 continue;
@@ -419,9 +429,15 @@ impl PublishedStatus {
         self.other_states = others
             .filter_map(|daemon| Some((daemon.id.clone(), observation.cluster.state_of(daemon)?.clone())))
             .collect();
-        let alert_ids_of =
-            |id: &String| Some((id.clone(), observation.cluster.daemon_facts(id)?.alert_ids.clone()));
-        self.other_alert_ids = self.other_states.keys().filter_map(alert_ids_of).collect();
+        let pages_of = |id: &String| {
+            let pages = match observation.cluster.daemon_facts(id) {
+                Some(facts) if facts.pages.is_empty() => pages_from_ids(id, &facts.alert_ids),
+                Some(facts) => facts.pages.clone(),
+                None => Vec::new(),
+            };
+            (id.clone(), pages)
+        };
+        self.other_pages = self.other_states.keys().map(pages_of).collect();
 
         self.cluster_id.clone_from(&history.cluster_id);
         self.daemons.note_guards(observation, &history.non_members);

@@ -160,10 +160,13 @@ def severity_misses(evidence: Evidence) -> list[Miss]:
         for told in graded:
             severities = on_monitor(told, told["at"] - SEVERITY_SECONDS, told["at"] + SEVERITY_SECONDS)
             was_raised = any(is_same_trouble(told, other) and other["severity"] == "critical" for other in graded)
+            # An alert's `severity` keeps its peak.
+            stated = told.get("present_severity") or told["severity"]
             if surface in receivers and not was_raised and on_monitor(told, end - 15, end) == {"critical"}:
                 severities = {"critical"}
-            if severities and told["severity"] not in severities:
-                misses.add(f"{told['kind']} is {min(severities)} on the monitor, but {told['severity']} in {surface}")
+                stated = told["severity"]
+            if severities and stated not in severities:
+                misses.add(f"{told['kind']} is {min(severities)} on the monitor, but {stated} in {surface}")
     return [Miss(Failure.FALSE_STATEMENT, text) for text in sorted(misses)]
 
 

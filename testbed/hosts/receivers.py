@@ -25,7 +25,8 @@ def as_page(alert: dict[str, Any]) -> dict[str, Any]:
         status = "refused"
     else:
         status = "firing" if seconds_since(alert["endsAt"]) < -60 else "resolved"
-    return {**labels, "nodes": nodes, "status": status}
+    present_severity = alert.get("annotations", {}).get("present_severity")
+    return {**labels, "nodes": nodes, "status": status, "present_severity": present_severity}
 
 
 class Receiver:

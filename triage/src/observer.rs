@@ -8,7 +8,7 @@ use crate::evidence::client_probe::ClientProbe;
 use crate::evidence::cluster_view::{ClientAddress, ClusterView, HeardDaemon, KnownCluster, Memory, NewPods};
 use crate::evidence::events::{self, Event, EventKind, LastLeader};
 use crate::evidence::report::{NodeReport, seconds_between};
-use crate::ledger::{Accounts, Incident, Ledger, Role, Update};
+use crate::ledger::{Accounts, Incident, Ledger, Role, Unclosed, Update};
 use api::condition::Statement;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -60,6 +60,8 @@ pub struct Round {
     pub closed: Vec<String>,
     /// The ids of the incidents that had ended, and are back.
     pub reopened: Vec<String>,
+    /// The incidents that have not had their all-clear.
+    pub unclosed: Vec<Unclosed>,
     pub events: Vec<Event>,
     /// The limits that the detectors use.
     pub limits: Limits,
@@ -224,6 +226,7 @@ impl Observer {
             ended,
             closed,
             reopened,
+            unclosed: self.ledger.unclosed(),
             events,
             limits: self.detector.limits.clone(),
         }

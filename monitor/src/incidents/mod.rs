@@ -121,6 +121,9 @@ pub struct IncidentRecord {
     /// Who was told. None if an earlier version of Holdfast recorded the incident.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alerts: Option<IncidentAlerts>,
+    /// The labels of the monitor's alerts about it, until their all-clear. A restarted monitor continues them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub escalations: Vec<api::page::Escalation>,
     /// What set off the last step of its repair. None if no daemon has taken a step, or if that daemon did not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
@@ -169,6 +172,7 @@ impl IncidentRecord {
             drill: None,
             divergences: Vec::new(),
             alerts: Some(IncidentAlerts::default()),
+            escalations: Vec::new(),
             trigger: None,
         };
         record.update_from_finding(finding);

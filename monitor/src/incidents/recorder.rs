@@ -130,6 +130,12 @@ impl TrackedIncident {
         is_new.then(|| TimelineEntry::new(at, kind, text).for_incident(&self.record))
     }
 
+    /// Stores the alerts that the ledger fires for the incident. They outlast its end until the all-clear.
+    fn copy_escalations(&mut self, round: &Round) {
+        let unclosed = round.unclosed.iter().find(|incident| incident.id == self.record.id);
+        self.record.escalations = unclosed.map(|incident| incident.escalations.clone()).unwrap_or_default();
+    }
+
     /// Marks an open incident as a drill if the announced drill explains it, and returns a note that says so.
     fn mark_if_drill(&mut self, view: &ClusterView) -> Option<TimelineEntry> {
         let record = &mut self.record;
@@ -239,6 +245,7 @@ impl Recorder {
                 nodes: record.nodes.clone(),
                 project: record.project().map(str::to_owned),
                 end: tracked.end(),
+                escalations: record.escalations.clone(),
             }
         });
         Accounts {
@@ -273,6 +280,7 @@ impl Recorder {
             span_began || blackout_outage.is_some() || at.duration_since(self.saved_at).abs() >= SAVE_EVERY;
         let mut records = Vec::new();
         for index in 0..self.tracked.len() {
+            self.tracked[index].copy_escalations(round);
             self.update_drill_and_end(index, round);
             records.extend(self.update_impact_and_save(index, view, inputs.runs, is_save_due));
         }

@@ -10,9 +10,12 @@
 //! - A 0 needs an observation. A node that does not report is not known to be healthy, so it has a series only if there
 //!   is a finding about it.
 
+use api::page::Escalation;
 use jiff::Timestamp;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use triage::evidence::report::{seconds_between, shorten};
+use triage::ledger::life::severity_of;
+use triage::observer::Round;
 use triage::{Cause, ClusterView, FaultKind, Finding, NodeView, Severity};
 
 /// The label of a node whose id is not known yet. Its address is not used as a label.
@@ -36,8 +39,35 @@ pub fn label(node: &NodeView) -> String {
 
 /// The label of each node of a finding; one empty label if it names none.
 pub fn node_labels(finding: &Finding, view: &ClusterView) -> impl Iterator<Item = String> {
-    let names = finding.nodes.iter().map(|name| view.node(name).map_or_else(|| name.clone(), label));
-    names.chain(finding.nodes.is_empty().then(String::new))
+    labels_of_nodes(&finding.nodes, view)
+}
+
+fn labels_of_nodes(nodes: &[String], view: &ClusterView) -> impl Iterator<Item = String> {
+    let names = nodes.iter().map(|name| view.node(name).map_or_else(|| name.clone(), label));
+    names.chain(nodes.is_empty().then(String::new))
+}
+
+/// The labels of the alerts that these escalations raise, one for each node.
+pub fn alert_labels(escalations: &[Escalation], view: &ClusterView) -> Vec<Labels> {
+    let mut labels = Vec::new();
+    for escalation in escalations {
+        let Some(kind) = FaultKind::parse(&escalation.kind) else { continue };
+        let severity = severity_of(escalation).as_str();
+        labels.extend(labels_of_nodes(&escalation.nodes, view).map(|node| (kind.as_str(), node, severity)));
+    }
+    labels
+}
+
+/// The labels of the alerts that fire. A red project has a metric of its own.
+///
+/// An incident from before the monitor's start counts only once a round has shown it, because it may have ended long ago.
+/// Until then, the rules keep the previous monitor's value.
+pub fn firing_alerts(round: &Round) -> BTreeSet<Labels> {
+    let relayed = round
+        .unclosed
+        .iter()
+        .filter(|incident| !incident.is_restored && incident.finding.project().is_none());
+    relayed.flat_map(|incident| alert_labels(&incident.escalations, &round.view)).collect()
 }
 
 /// The evidence that the gravest finding of each kind and node had when it began. The alert's notification shows it.
@@ -70,6 +100,11 @@ pub struct ExportedFindings {
 }
 
 impl ExportedFindings {
+    /// Notes that these labels are in use, so that they get their 0 afterwards.
+    pub fn remember(&mut self, labels: impl Iterator<Item = Labels>, now: Timestamp) {
+        self.found_at.extend(labels.map(|labels| (labels, now)));
+    }
+
     /// Remembers a round's findings, and returns the series to export: the counts of those findings, and 0 for the
     /// findings that are over.
     pub fn count_round(&mut self, findings: &[Finding], view: &ClusterView) -> FindingCounts {
@@ -77,7 +112,7 @@ impl ExportedFindings {
         self.add_labels_of_previous_monitor(view);
 
         let mut exported = count_findings(findings, view);
-        self.found_at.extend(exported.keys().map(|labels| (labels.clone(), now)));
+        self.remember(exported.keys().cloned(), now);
         self.found_at.retain(|_, at| seconds_between(*at, now) < REMEMBERED_SECONDS);
 
         // A finding that this round lacks becomes 0 only if it is known to be over. Otherwise its series is left out.
@@ -206,6 +241,25 @@ mod tests {
 
     fn kill_3(answers: &mut Answers) {
         answers.kill(3);
+    }
+
+    #[test]
+    fn an_alert_fires_after_its_finding_begins_and_outlasts_it() {
+        let mut observer = Observer::new(Limits::default(), 1.0);
+        let mut firing_seconds = Vec::new();
+
+        for second in 1..80 {
+            let mut answers = Answers::healthy(3, 1, 7, f64::from(second) + 100.0);
+            if (10..40).contains(&second) {
+                answers.kill(3);
+            }
+            let round = observer.observe_reports(&answers.0, reports::after(f64::from(second) + 100.0));
+            if firing_alerts(&round).contains(&crash_of("node-3", "warning")) {
+                firing_seconds.push(second);
+            }
+        }
+
+        assert_eq!(firing_seconds, Vec::from_iter(36..50));
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! PURE. The verdict as series, so that alerts and dashboards say what the pages say.
 
 use super::Row;
-use super::series::node_labels;
-use super::unattended::{Subject, Unattended};
+use super::series::{alert_labels, node_labels};
 use crate::pages::PageModel;
 use api::metrics::{
     MONITOR_INCIDENT, MONITOR_OPEN_INCIDENT, MONITOR_PROTECTION, MONITOR_RED_PROJECT, MONITOR_UNATTENDED,
@@ -10,6 +9,7 @@ use api::metrics::{
 };
 use api::protection::Answer;
 use program::text::without_markup;
+use std::collections::{BTreeMap, BTreeSet};
 use triage::account::message;
 use triage::account::words::with_full_stop;
 use triage::evidence::report::shorten;
@@ -27,7 +27,7 @@ fn label_text(sentence: &str) -> String {
 
 /// The rows for the open incidents, the headline, the cluster's protection, and the time that incidents have needed an
 /// operator.
-pub fn rows(model: &PageModel, unattended: &mut Unattended) -> Vec<Row> {
+pub fn rows(model: &PageModel) -> Vec<Row> {
     let verdict = model.verdict();
     let next_step = verdict.next_step.as_deref().unwrap_or_default();
     let open_incidents = model.incidents.iter().filter(|incident| {
@@ -40,7 +40,7 @@ pub fn rows(model: &PageModel, unattended: &mut Unattended) -> Vec<Row> {
     rows.extend(open_incidents.flat_map(|incident| alert_texts(model, incident, next_step)));
     rows.extend(model.incidents.iter().filter_map(red_project_row));
     rows.extend(questions.flat_map(answer_rows));
-    rows.extend(unattended_rows(model, unattended));
+    rows.extend(unattended_rows(model));
     rows
 }
 
@@ -78,11 +78,16 @@ fn alert_texts(model: &PageModel, incident: &Incident, verdict_step: &str) -> Ve
         incident.stops_service.to_string(),
         label_text(&message::changes(account).join("; ")),
     ];
-    let row = |node| {
-        let labels = [finding.kind.as_str().to_owned(), node].into_iter().chain(texts.clone());
+
+    // An alert keeps the kind and the node with which it began, and shows the present texts.
+    let present = node_labels(finding, &model.view).map(|node| (finding.kind.as_str(), node));
+    let raised =
+        alert_labels(&incident.escalations, &model.view).into_iter().map(|(kind, node, _)| (kind, node));
+    let row = |(kind, node): (&str, String)| {
+        let labels = [kind.to_owned(), node].into_iter().chain(texts.clone());
         (MONITOR_INCIDENT.name, labels.collect(), 1)
     };
-    node_labels(finding, &model.view).map(row).collect()
+    BTreeSet::from_iter(present.chain(raised)).into_iter().map(row).collect()
 }
 
 fn red_project_row(incident: &Incident) -> Option<Row> {
@@ -108,28 +113,25 @@ fn sentence(phrase: &str) -> String {
     phrase
 }
 
-/// For how many seconds each incident has needed an operator, with one row for each of its nodes.
-///
-/// A *subject* is the kind and the node of one row. The subjects of one *group* get the same number of seconds, so that
-/// their alerts fire together. Each incident is a group, except that the critical incidents which stop the service
-/// form one group together.
-fn unattended_rows(model: &PageModel, unattended: &mut Unattended) -> impl Iterator<Item = Row> {
-    let mut groups = Vec::new();
-    let mut outage_subjects = Vec::new();
-    for incident in model.incidents.iter().filter(|incident| incident.needs_operator) {
-        let kind = incident.finding.kind.as_str();
-        let subjects = node_labels(&incident.finding, &model.view).map(|node| (kind, node));
-        let severity = incident.finding.severity;
-        if incident.stops_service && severity == Severity::Critical {
-            outage_subjects.extend(subjects);
-        } else {
-            groups.push((severity, subjects.collect::<Vec<Subject>>()));
+/// For how many seconds each incident has needed an operator, with one row for each of its nodes. The critical incidents
+/// that stop the service share the longest time.
+fn unattended_rows(model: &PageModel) -> impl Iterator<Item = Row> {
+    let unattended = || model.incidents.iter().filter(|incident| incident.needs_operator);
+    let is_outage =
+        |incident: &Incident| incident.stops_service && incident.finding.severity == Severity::Critical;
+    let outage_ms =
+        unattended().filter(|incident| is_outage(incident)).map(|incident| incident.waited_ms).max();
+
+    let mut seconds_by_labels: BTreeMap<Vec<String>, u64> = BTreeMap::new();
+    for incident in unattended() {
+        let waited_ms = outage_ms.filter(|_| is_outage(incident)).unwrap_or(incident.waited_ms);
+        for node in node_labels(&incident.finding, &model.view) {
+            let seconds =
+                seconds_by_labels.entry(vec![incident.finding.kind.as_str().to_owned(), node]).or_default();
+            *seconds = (waited_ms / 1_000).max(*seconds);
         }
     }
-    groups.push((Severity::Critical, outage_subjects));
-
-    let counts = unattended.count(&groups, model.view.at).into_iter();
-    counts.map(|((kind, node), seconds)| (MONITOR_UNATTENDED.name, vec![kind.to_owned(), node], seconds))
+    seconds_by_labels.into_iter().map(|(labels, seconds)| (MONITOR_UNATTENDED.name, labels, seconds))
 }
 
 /// The row that describes an open incident. Its value is 1 if the incident needs an operator.

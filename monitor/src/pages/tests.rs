@@ -69,6 +69,7 @@ fn seen_crash() -> PageModel {
         ended: vec![],
         closed: vec![],
         reopened: vec![],
+        unclosed: vec![],
         limits: Default::default(),
         events: vec![],
     };
@@ -443,6 +444,7 @@ fn a_dead_node_is_shown_as_it_was_last() {
         let round = Round {
             closed: vec![],
             reopened: vec![],
+            unclosed: vec![],
             limits: Default::default(),
             incidents: Vec::new(),
             view: view.clone(),

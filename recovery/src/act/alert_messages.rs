@@ -7,6 +7,7 @@
 
 use super::alertmanager::{AlertState, LabelledAlert, Notification};
 use super::outbox::{Alert, AlertChanges, HALTED_KIND};
+use api::page::Escalation;
 use jiff::{SignedDuration, Timestamp};
 use program::text::without_markup;
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ use triage::account::message::{Label, Message, State};
 use triage::account::words::with_full_stop;
 use triage::account::{NextStep, Repair};
 use triage::evidence::report::shorten;
+use triage::ledger::life::severity_of;
 use triage::verdict::Verdict;
 use triage::verdict::{dashboard, runbook};
 use triage::{Cause, FaultKind};
@@ -166,6 +168,8 @@ impl Alert {
             ("summary", Some(notification_text(&with_full_stop(&message.title)))),
             ("description", Some(message.body(notification_text).join("\n"))),
             ("incident", self.incident.clone()),
+            ("cause", self.cause.map(|cause| cause.as_str().to_owned())),
+            ("present_severity", self.present_severity.map(|severity| severity.as_str().to_owned())),
             ("runbook_url", links.runbook_of(self)),
             ("incident_url", links.incident_url(self)),
             ("dashboard_url", links.grafana.as_ref().map(dashboard)),
@@ -173,10 +177,15 @@ impl Alert {
         annotations.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
     }
 
-    /// Converts the alert into Alertmanager's form, with one alert for each node. The shipped rules do the same, so
+    /// The alert's escalations. A page that was taken over from release 0.4.0 has none, and stands for itself.
+    fn groups(&self) -> Vec<Escalation> {
+        if self.escalations.is_empty() { vec![self.escalation()] } else { self.escalations.clone() }
+    }
+
+    /// Converts one escalation into Alertmanager's form, with one alert for each node. The shipped rules do the same, so
     /// Alertmanager can match their alerts with these. Daemons that see the same fault give it the same labels.
-    fn labelled(&self, state: AlertState, context: &Context<'_>) -> Vec<LabelledAlert> {
-        let labels = self.shared_labels(context);
+    fn labelled(&self, group: &Escalation, state: AlertState, context: &Context<'_>) -> Vec<LabelledAlert> {
+        let labels = self.shared_labels(group, context);
 
         // Count the age from when the incident began to need an operator, which may be long after it began. Alertmanager
         // skips `group_wait` for an old alert, and that wait gives the monitor's alert on the incident time to arrive.
@@ -186,7 +195,7 @@ impl Alert {
 
         let annotations = self.annotations(context);
         let alert = LabelledAlert { labels, annotations, age, state };
-        if self.nodes.is_empty() {
+        if group.nodes.is_empty() {
             return vec![alert];
         }
 
@@ -195,31 +204,30 @@ impl Alert {
             alert.labels.insert("node".into(), node.clone());
             alert
         };
-        self.nodes.iter().map(of_node).collect()
+        group.nodes.iter().map(of_node).collect()
     }
 
     /// The labels that do not depend on the node.
-    fn shared_labels(&self, context: &Context<'_>) -> BTreeMap<String, String> {
+    fn shared_labels(&self, group: &Escalation, context: &Context<'_>) -> BTreeMap<String, String> {
         let mut labels = context.labels.clone();
         if let Some(project) = &self.project {
             labels.insert("alertname".into(), RED_PROJECT_NAME.into());
             labels.insert("project".into(), project.clone());
         } else {
             labels.insert("alertname".into(), ALERT_NAME.into());
-            labels.insert("kind".into(), self.kind.clone());
+            labels.insert("kind".into(), group.kind.clone());
         }
-        labels.insert("severity".into(), self.severity.as_str().into());
+        labels.insert("severity".into(), severity_of(group).as_str().into());
         labels
     }
 
-    /// The labels that tell this incident from others.
+    /// The labels that tell one escalation from others.
     ///
-    /// The severity is one of them, because a pager wakes nobody for a group that is already open. A warning that turns
-    /// critical thus fires as a new group, and its old group is resolved.
-    fn group_labels(&self, context: &Context<'_>) -> BTreeMap<String, String> {
-        let mut labels = self.shared_labels(context);
-        if !self.nodes.is_empty() {
-            labels.insert("node".into(), self.nodes.join(","));
+    /// The severity is one of them, because a pager wakes nobody for a group that is already open.
+    fn group_labels(&self, group: &Escalation, context: &Context<'_>) -> BTreeMap<String, String> {
+        let mut labels = self.shared_labels(group, context);
+        if !group.nodes.is_empty() {
+            labels.insert("node".into(), group.nodes.join(","));
         }
         labels
     }
@@ -291,7 +299,7 @@ impl AlertChanges {
             .map(|alert| (alert, "resolved", how_it_ended(alert).detail));
         let alerts = began.chain(ended).map(|(alert, status, why)| {
             json!({"id": alert.id, "incident": alert.incident, "status": status, "kind": alert.kind,
-                "cause": alert.cause, "severity": alert.severity,
+                "cause": alert.cause, "severity": alert.severity, "present_severity": alert.present_severity,
                 "nodes": alert.nodes, "project": alert.project, "why": why, "evidence": alert.evidence, "since": alert.since(),
                 "account": alert.account})
         });
@@ -312,26 +320,28 @@ impl AlertChanges {
         how_it_ended: impl Fn(&Alert) -> Ending,
     ) -> Vec<Notification> {
         let text = self.text(context.verdict, context.links, how_it_ended);
-        let notification = |alert: &Alert, state| Notification {
-            group_labels: alert.group_labels(context),
-            alerts: alert.labelled(state, context),
-            text: text.clone(),
+        let of_alert = |alert: &Alert, state| {
+            let notification = |group: &Escalation| Notification {
+                group_labels: alert.group_labels(group, context),
+                alerts: alert.labelled(group, state, context),
+                text: text.clone(),
+            };
+            Vec::from_iter(alert.groups().iter().map(notification))
         };
 
         // A pager ignores the end of an incident that it never heard of. So a missed alert fires, and is then resolved.
         let missed = Vec::from_iter(self.missed.iter().map(Alert::as_missed));
         let mut notifications =
-            Vec::from_iter(self.began.iter().chain(&missed).map(|alert| notification(alert, FIRING)));
+            Vec::from_iter(self.began.iter().chain(&missed).flat_map(|alert| of_alert(alert, FIRING)));
 
         // An alert that has ended may have the same group labels as an open one. Resolving it would close the open
         // alert at the pager too, so it is skipped.
-        let open_groups =
-            Vec::from_iter(self.began.iter().chain(still_open).map(|alert| alert.group_labels(context)));
-        for alert in self.ended.iter().chain(&self.outdated).chain(&missed) {
-            if !open_groups.contains(&alert.group_labels(context)) {
-                notifications.push(notification(alert, AlertState::Resolved));
-            }
-        }
+        let open =
+            Vec::from_iter(self.began.iter().chain(still_open).flat_map(|alert| of_alert(alert, FIRING)));
+        let resolved =
+            self.ended.iter().chain(&missed).flat_map(|alert| of_alert(alert, AlertState::Resolved));
+        notifications
+            .extend(resolved.filter(|end| open.iter().all(|open| open.group_labels != end.group_labels)));
         notifications
     }
 
@@ -339,34 +349,19 @@ impl AlertChanges {
     pub fn alertmanager(&self, still_open: &[Alert], context: &Context<'_>) -> Vec<LabelledAlert> {
         // An alert that arrives resolved notifies nobody. So a missed alert is sent as firing, and left to expire.
         let missed = Vec::from_iter(self.missed.iter().map(Alert::as_missed));
-        let firing = self.began.iter().chain(still_open).chain(&self.continued).chain(&missed);
-        let resolved = self.ended.iter().chain(&self.outdated);
+        let firing = self.began.iter().chain(still_open).chain(&missed).map(|alert| (alert, FIRING));
+        let resolved = self.ended.iter().map(|alert| (alert, AlertState::Resolved));
 
-        let mut alerts = Vec::from_iter(firing.flat_map(|alert| alert.labelled(FIRING, context)));
-        alerts.extend(resolved.flat_map(|alert| self.resolved(alert, context)));
+        let mut alerts = Vec::new();
+        for (alert, state) in firing.chain(resolved) {
+            alerts.extend(alert.groups().iter().flat_map(|group| alert.labelled(group, state, context)));
+        }
 
         // Alertmanager identifies an alert by its labels, so keep only the first alert with each set of labels. The
         // firing alerts come first, so a resolved alert never ends one that fires.
         let mut seen = BTreeSet::new();
         alerts.retain(|alert| seen.insert(alert.labels.clone()));
         alerts
-    }
-
-    /// Resolves an alert at Alertmanager. If its incident continues under other labels, the annotation `continues_as` says
-    /// so, and the shipped template gives no all-clear.
-    fn resolved(&self, alert: &Alert, context: &Context<'_>) -> Vec<LabelledAlert> {
-        let mut resolved = alert.labelled(AlertState::Resolved, context);
-        let Some(successor) = self.began.iter().find(|began| began.id == alert.id) else { return resolved };
-
-        for labelled in &mut resolved {
-            let node = labelled.labels.get("node");
-            if successor.nodes.is_empty() || node.is_none_or(|node| successor.nodes.contains(node)) {
-                labelled
-                    .annotations
-                    .insert("continues_as", notification_text(&with_full_stop(&successor.sentence())));
-            }
-        }
-        resolved
     }
 }
 

@@ -6,11 +6,12 @@
 //! Daemons that share a webhook decide which of them sends each alert (see [`super::sender`]). A daemon *stands in*
 //! when it sends an alert for another daemon that can't reach the webhook.
 //!
-//! `published` is this daemon's [`PublishedStatus`]. Each round puts the open alerts there. A webhook's task writes two
+//! `published` is this daemon's [`PublishedStatus`]. Each round puts the open alerts there. A webhook's task writes three
 //! of its fields, which the daemon's check-ins pass on to the other daemons:
 //!
 //! - `webhook` names the webhook while this daemon can deliver to it. `None` lets another daemon stand in.
-//! - `alerted` lists the open alerts that the webhook has accepted, so that no other daemon repeats them.
+//! - `alerted` lists the open alerts that the webhook has accepted from this daemon.
+//! - `pages` lists all that this daemon knows the webhook to have, so that no daemon repeats or forgets a page.
 //!
 //! The outbox is kept in a file, so a restarted daemon neither repeats nor forgets an alert. The address of a webhook
 //! is often a secret, so only its host is shown and logged. The tries to deliver a message are recorded in the audit.
@@ -138,8 +139,9 @@ pub fn start(
     shared.published.write().receivers =
         receivers.iter().map(|receiver| receiver.recorded_as.clone()).collect();
     for receiver in receivers {
+        shared.published.write().restored_alerts.extend(receiver.outbox.alerts().cloned());
         if receiver.channel.is_webhook() {
-            shared.published.write().webhook = Some(receiver.name.clone());
+            receiver.publish_webhook_state(&mut shared.published.write());
         } else {
             let cluster = config.labels.get("cluster").cloned();
             let routing = RoutingWatch::new(receiver.recorded_as.name.clone(), cluster);
@@ -215,18 +217,16 @@ impl Receiver {
     /// `None` before the first round, when the daemon does not know what is open.
     fn collect_due_changes(&mut self, shared: &Shared, now_ms: u64) -> Option<AlertChanges> {
         let mut published = shared.published.write();
-        let mut open = published.alerts.clone()?;
+        let open = published.alerts.clone()?;
         let own_deliveries_work = self.failing.is_none() && !self.endpoint.was_broken_within(RETRIED_WITHIN);
-
-        if self.channel.is_webhook() {
-            self.publish_webhook_state(&mut published);
-            self.update_senders(&published);
-            self.senders.note_sent(&open);
-            self.senders.adopt_alert_ids(&mut open, &published.other_alert_ids);
-            Some(self.update_webhook_outbox(&open, own_deliveries_work, now_ms))
-        } else {
-            Some(self.update_alertmanager_outbox(&open, own_deliveries_work, now_ms))
+        if !self.channel.is_webhook() {
+            return Some(self.update_alertmanager_outbox(&open, own_deliveries_work, now_ms));
         }
+
+        self.publish_webhook_state(&mut published);
+        let changes = self.update_webhook_outbox(&published, own_deliveries_work, now_ms);
+        self.senders.publish(&self.outbox, &mut published);
+        Some(changes)
     }
 
     /// Tells the other daemons whether this one can reach the webhook, and which alerts it has sent there.
@@ -236,15 +236,7 @@ impl Receiver {
             let is_broken_now = self.endpoint.was_broken_within(2 * TICK);
             published.webhook = if is_broken_now { None } else { Some(self.name.clone()) };
         }
-        published.alerted = self.outbox.accepted_alerts();
-    }
-
-    /// Gives `senders` the latest state of this daemon and of the others.
-    fn update_senders(&mut self, published: &PublishedStatus) {
-        self.senders.update_others(&self.name, &published.other_states);
-        self.senders.own_state = published.state();
-        self.senders.is_halted = published.halted.is_some();
-        self.senders.own_id.clone_from(&published.check_in.id);
+        self.senders.publish(&self.outbox, published);
     }
 
     /// Updates the outbox of an Alertmanager, and returns the changes that are due. Alertmanager merges the alerts of
@@ -268,30 +260,31 @@ impl Receiver {
     /// Updates the outbox of a webhook, and returns the changes that are due. The daemons take turns.
     fn update_webhook_outbox(
         &mut self,
-        open: &[Alert],
+        published: &PublishedStatus,
         own_deliveries_work: bool,
         now_ms: u64,
     ) -> AlertChanges {
-        let turn = |alert: &Alert| {
-            // A webhook gets an alert about itself only after every daemon has had time to retry. Until then, the alert
-            // may be left over from an outage of the webhook that has ended.
+        // A webhook gets an alert about itself only after every daemon has had time to retry. Until then, the alert
+        // may be left over from an outage of the webhook that has ended.
+        let is_withheld = |alert: &Alert| {
             let all_have_retried =
                 Duration::from_millis(now_ms.saturating_sub(alert.since_ms)) >= RETRIED_WITHIN;
-            let may_report_webhook = own_deliveries_work && all_have_retried;
-            if is_about_receiver(alert, &self.name) && !may_report_webhook {
-                Turn::Others
-            } else {
-                self.senders.turn(alert)
-            }
+            is_about_receiver(alert, &self.name) && !(own_deliveries_work && all_have_retried)
         };
         let audience =
             if matches!(self.channel, AlertChannel::Webhook) { Audience::People } else { Audience::Pager };
-        self.outbox.update(open, audience, turn, now_ms)
+        self.senders.update_outbox(&mut self.outbox, published, &self.name, audience, is_withheld, now_ms)
     }
 
     /// Sends the changes that are due, unless the pause after a failure still lasts.
     async fn send_if_due(&mut self, shared: &Shared, clock: Clock) {
+        let pages_before = Vec::from_iter(self.outbox.open_pages(""));
         let Some(changes) = self.collect_due_changes(shared, clock.now_ms()) else { return };
+        if !self.outbox.open_pages("").eq(pages_before) {
+            // A page has changed hands, or its incident has another id.
+            self.save();
+        }
+
         let accepted = self.outbox.accepted_alerts();
         let is_alertmanager = !self.channel.is_webhook();
         let is_repeat_due =
@@ -360,7 +353,7 @@ impl Receiver {
         };
 
         let mut still_open = accepted;
-        still_open.retain(|alert| !changes.ended.contains(alert) && !changes.outdated.contains(alert));
+        still_open.retain(|alert| changes.ended.iter().all(|ended| ended.id != alert.id));
 
         match &self.channel {
             AlertChannel::Webhook => {
@@ -385,7 +378,7 @@ impl Receiver {
         published.unreached.remove(&self.name);
         if self.channel.is_webhook() {
             published.webhook = Some(self.name.clone());
-            published.alerted = self.outbox.accepted_alerts();
+            self.senders.publish(&self.outbox, &mut published);
             shared.check_in_now.notify_waiters();
         }
     }

@@ -1,28 +1,27 @@
 //! PURE. The alerts that one receiver has accepted, and those still to be sent to it.
 //!
-//! An alert is sent when an incident has needed an operator for [`HOLD_MS`]. It is sent again, under the same id, if
-//! the incident turns critical or changes its kind, or if its cause becomes known. It is sent once more when the
-//! incident ends. Undelivered alerts stay here, so a receiver that was down still gets them.
+//! The ledger decides when an incident fires and when it closes ([`triage::ledger::life`]). The outbox sends what is news
+//! to its receiver, and an all-clear once the ledger no longer lists the incident. It also sends an update if the cause
+//! becomes known. Undelivered alerts stay here, so a receiver that was down still gets them.
 //!
 //! The outbox has one *item* for each incident. An item holds two versions of the alert: the `latest` one, and the one
 //! that the receiver has `accepted`. Comparing the two shows whether the alert must be sent again.
 
+mod pages;
+mod saved;
 mod tries;
 
 pub use tries::Attempt;
 
 use super::sender::Turn;
+use api::page::{Escalation, SentPage};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use std::collections::BTreeMap;
 use triage::account::Account;
 use triage::diagnosis::cause::Property;
-use triage::ledger::identity::{Likeness, Subject, pair};
+use triage::ledger::identity::{Subject, pair};
+use triage::ledger::life::{PENDING, escalate, is_news, severity_of};
 use triage::{Cause, Severity};
 
-/// How long a beginning, a change or an end must last before it is sent. So an incident that comes and goes does not
-/// cause a message each time.
-pub const HOLD_MS: u64 = 10_000;
 /// The kind of the alert about a daemon that repairs nothing.
 pub const HALTED_KIND: &str = "recovery_halted";
 /// The most times that one alert is sent again because more is known of its cause.
@@ -32,13 +31,16 @@ const MAX_ALERTS: usize = 50;
 /// The most alerts that are kept. Beyond this number, the oldest alerts whose incidents have ended are dropped.
 const MAX_KEPT: usize = 500;
 
-/// An open incident, as receivers hear of it.
+/// An incident that has not closed, as receivers hear of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
     /// The id of a plan for the incident, if it has one.
     pub id: String,
     /// The incident's id.
     pub incident: Option<String>,
+    /// The ids that the incident had before.
+    #[serde(skip)]
+    pub former_ids: Vec<String>,
     /// The kind of fault, as the API names it.
     pub kind: String,
     /// `None` if the alert is about the daemon itself.
@@ -49,6 +51,9 @@ pub struct Alert {
     /// Whether the incident is open although this daemon's detectors don't find it now.
     #[serde(skip)]
     pub is_remembered: bool,
+    /// Whether the incident has ended, and only waits for its all-clear.
+    #[serde(skip)]
+    pub has_ended: bool,
     /// The cause in words.
     pub title: String,
     pub nodes: Vec<String>,
@@ -58,7 +63,14 @@ pub struct Alert {
     /// Why it is not repaired, and what to do.
     pub why: String,
     pub evidence: Vec<String>,
+    /// The incident's severity. In an outbox, it is the highest that the receiver has been told or is to be told.
     pub severity: Severity,
+    /// In an outbox, the severity with which the incident was last seen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub present_severity: Option<Severity>,
+    /// What the ledger has fired. In an outbox, it is what the receiver has been told or is to be told.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub escalations: Vec<Escalation>,
     /// When the incident was first seen, in Unix milliseconds.
     pub since_ms: u64,
     /// Since when the incident has needed an operator; `None` while it does not.
@@ -74,16 +86,20 @@ impl Alert {
         Alert {
             id: "audit".into(),
             incident: None,
+            former_ids: Vec::new(),
             kind: HALTED_KIND.into(),
             cause: None,
             is_explained: false,
             is_remembered: false,
+            has_ended: false,
             title: "recovery halted".into(),
             nodes: Vec::new(),
             project: None,
             why,
             evidence: Vec::new(),
             severity: Severity::Critical,
+            present_severity: None,
+            escalations: Vec::new(),
             since_ms,
             asks_since_ms: Some(since_ms),
             account: None,
@@ -94,30 +110,77 @@ impl Alert {
         Some(Subject { cause: self.cause?, nodes: &self.nodes, project: self.project.as_deref() })
     }
 
-    /// Whether this alert says more about the cause than `earlier` did. A change to a vaguer cause does not count.
-    fn explains_more_than(&self, earlier: &Alert) -> bool {
-        let is_narrower = self.cause.zip(earlier.cause).is_some_and(|(new, old)| {
-            !new.is(Property::Vague) && (old.is(Property::Vague) || new.explains(old))
-        });
-        is_narrower || (self.is_explained && !earlier.is_explained)
+    /// Whether the incident has this id, or had it before.
+    pub(super) fn has_had_id(&self, id: &String) -> bool {
+        self.incident.as_ref() == Some(id) || self.former_ids.contains(id)
     }
 
-    /// How closely `open` matches this alert; `None` if it is about another incident. Comparing ids is not enough,
-    /// because a restarted daemon may have made a new id.
-    fn match_quality(&self, open: &Alert) -> Option<MatchQuality> {
-        let has_same_id = self.id == open.id || (self.incident.is_some() && self.incident == open.incident);
-        let likeness = self.subject().zip(open.subject()).and_then(|(known, open)| known.likeness(open));
-        let is_same_incident = has_same_id || likeness >= Some(Likeness::Renamed);
-        is_same_incident.then_some(MatchQuality { has_same_id, likeness })
+    /// The escalation that tells of the incident as it is now.
+    pub fn escalation(&self) -> Escalation {
+        let is_critical = self.severity == Severity::Critical;
+        Escalation { kind: self.kind.clone(), nodes: self.nodes.clone(), is_critical }
+    }
+
+    /// Whether the incident asks for a person, and the ledger has fired for its present nodes and severity.
+    pub fn is_due(&self) -> bool {
+        self.asks_since_ms.is_some() && !is_news(&self.escalation(), &self.escalations)
+    }
+
+    /// Takes the incident's present id, and its description unless this round had none.
+    pub(super) fn follow(&mut self, open: &Alert) {
+        if open.account.is_some() {
+            self.clone_from(open);
+        }
+        self.incident.clone_from(&open.incident);
+    }
+
+    /// The version of this alert for a receiver that knows it by this `id` and with these `escalations`.
+    fn told_as(&self, id: &str, escalations: Vec<Escalation>) -> Alert {
+        Alert {
+            id: id.to_owned(),
+            severity: escalations.iter().map(severity_of).max().unwrap_or(self.severity),
+            present_severity: self.present_severity.or(Some(self.severity)),
+            escalations,
+            ..self.clone()
+        }
+    }
+
+    /// Whether this alert says more about the cause than `earlier` did.
+    fn explains_more_than(&self, earlier: &Alert) -> bool {
+        is_narrower(self.cause, earlier.cause) || (self.is_explained && !earlier.is_explained)
+    }
+
+    /// How `open` continues this alert; `None` if it is about another incident.
+    fn continuation(&self, open: &Alert) -> Option<Continuation> {
+        match &self.incident {
+            Some(id) if open.incident.as_ref() == Some(id) => Some(Continuation::SameId),
+            Some(id) if open.has_had_id(id) => Some(Continuation::FormerId),
+            _ => {
+                // All conditions have one cause, and differ in their titles.
+                let is_same_fault = self.cause == open.cause
+                    && self.nodes == open.nodes
+                    && self.project == open.project
+                    && (self.cause != Some(Cause::Condition) || self.title == open.title);
+                (self.id == open.id || is_same_fault).then_some(Continuation::SameFault)
+            }
+        }
     }
 }
 
-/// How closely two alerts match. The fields are compared in order, and the greater value is the closer match.
+/// Whether the `new` cause says more than the `old` one. A change to a vague cause does not count.
+pub(super) fn is_narrower(new: Option<Cause>, old: Option<Cause>) -> bool {
+    let Some((new, old)) = new.zip(old) else { return false };
+    !new.is(Property::Vague) && (old.is(Property::Vague) || new.explains(old))
+}
+
+/// Why an unclosed incident continues an item of the outbox, the weakest reason first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct MatchQuality {
-    has_same_id: bool,
-    /// How alike the causes and the nodes are.
-    likeness: Option<Likeness>,
+enum Continuation {
+    /// No ledger links the two. The alert is about the daemon itself, was saved without an incident's id, or its fault has
+    /// returned before the all-clear got through.
+    SameFault,
+    FormerId,
+    SameId,
 }
 
 /// What a receiver does with alerts.
@@ -134,16 +197,12 @@ pub enum Audience {
 /// The content of one message to the receiver.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct AlertChanges {
-    /// Incidents that need an operator.
+    /// Incidents that need an operator, each with only those escalations that are to be sent.
     pub began: Vec<Alert>,
     /// Incidents that the receiver knows of, and that are over.
     pub ended: Vec<Alert>,
     /// Incidents that were over before their alert could be delivered.
     pub missed: Vec<Alert>,
-    /// The earlier versions of the alerts in `began` and `ended`, which the receiver has accepted.
-    pub outdated: Vec<Alert>,
-    /// Warnings that keep firing at Alertmanager, although their incidents have turned critical.
-    pub continued: Vec<Alert>,
 }
 
 impl AlertChanges {
@@ -160,9 +219,11 @@ struct Item {
     /// The version of the alert that the receiver has accepted.
     #[serde(rename = "told")]
     accepted: Option<Alert>,
-    /// The warning that Alertmanager had accepted before the incident turned critical. Resolving it would tell people
-    /// that the incident is over, so it fires for as long as its nodes are affected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// When the first message was due. It tells apart two pages with the same id.
+    #[serde(default)]
+    opened_ms: u64,
+    /// In the outbox of release 0.4.0, a warning that fires beside the accepted alert.
+    #[serde(default, skip_serializing)]
     warning: Option<Alert>,
     /// Whether this daemon sends the alert in place of a daemon that can't deliver it.
     is_stand_in: bool,
@@ -171,105 +232,81 @@ struct Item {
     explanations: u8,
     #[serde(default)]
     tries: tries::Tries,
-    /// Since when the incident has been missing from the open ones.
+    /// Whether the ledger has closed the incident, or an operator has taken it over.
     #[serde(skip)]
-    ended_since_ms: Option<u64>,
-    /// Since when `latest` has differed from `accepted` in a way that the receiver must hear of.
+    is_over: bool,
+    /// Since when `latest` has said more about the cause than `accepted`.
     #[serde(skip)]
-    changed_since_ms: Option<u64>,
+    explained_since_ms: Option<u64>,
     /// Whether the item is in the message that is being sent.
     #[serde(skip)]
     is_in_flight: bool,
 }
 
 impl Item {
-    fn new(latest: Alert, accepted: Option<Alert>) -> Item {
+    fn new(latest: Alert, accepted: Option<Alert>, opened_ms: u64) -> Item {
         Item {
             latest,
             accepted,
+            opened_ms,
             warning: None,
             is_stand_in: false,
             explanations: 0,
             tries: tries::Tries::default(),
-            ended_since_ms: None,
-            changed_since_ms: None,
+            is_over: false,
+            explained_since_ms: None,
             is_in_flight: false,
         }
     }
 
-    /// Updates the item from its open incident, and notes whether the receiver must get the alert again.
+    /// Updates the item from its unclosed incident.
     fn update(&mut self, open: &Alert, turn: Turn, audience: Audience, now_ms: u64) {
-        let should_alert = open.asks_since_ms.is_some() && turn != Turn::Others;
-        if should_alert {
-            self.latest = Alert { id: self.latest.id.clone(), ..open.clone() };
-            self.is_stand_in = turn == Turn::StandIn;
-        }
-
-        if should_alert && self.is_outdated_by(open, audience) {
-            self.changed_since_ms.get_or_insert(now_ms);
-            let has_worsened =
-                self.accepted.as_ref().is_some_and(|accepted| open.severity > accepted.severity);
-            if audience == Audience::Mirror && has_worsened {
-                self.warning.clone_from(&self.accepted);
+        self.is_over = false;
+        self.latest.incident.clone_from(&open.incident);
+        if open.account.is_some() {
+            for alert in self.accepted.iter_mut().chain([&mut self.latest]) {
+                alert.present_severity = Some(open.severity);
             }
-        } else {
-            self.changed_since_ms = None;
         }
-        self.ended_since_ms = None;
-    }
-
-    /// Whether `open` differs so much from the accepted alert that the receiver must get the alert again.
-    fn is_outdated_by(&self, open: &Alert, audience: Audience) -> bool {
-        let Some(accepted) = &self.accepted else { return false };
-        // Alertmanager identifies an alert by its labels, so it must also hear of a lower severity or of other nodes.
-        let has_other_labels = accepted.severity != open.severity || accepted.nodes != open.nodes;
-        // Lost data is critical from the first node on, but each further node changes what is safe to do.
-        let has_lost_more_data = open.cause == Some(Cause::DataRemoved)
-            && open.nodes.iter().any(|node| !accepted.nodes.contains(node));
-
-        accepted.kind != open.kind
-            || has_lost_more_data
-            || open.severity > accepted.severity
-            || (open.explains_more_than(accepted) && self.explanations < MAX_EXPLANATIONS)
-            || (audience == Audience::Mirror && has_other_labels)
-    }
-
-    /// Whether the receiver knows this item as an outage without a cause, and `open` is a cause of outages. The item's
-    /// incident has then merged into that one, and its end would be a false all-clear.
-    fn is_explained_by(&self, open: &Alert) -> bool {
-        let told_cause = self.accepted.as_ref().and_then(|accepted| accepted.cause);
-        let is_bare_outage =
-            self.latest.nodes.is_empty() && told_cause.is_some_and(|cause| cause.is(Property::Vague));
-
-        // Most causes are critical only while they stop the service. The others say nothing about this outage.
-        let is_critical_by_outage = open.severity == Severity::Critical
-            && open
-                .cause
-                .is_some_and(|cause| cause.is(Property::BlocksElection) && !cause.is(Property::Critical));
-        is_bare_outage && is_critical_by_outage
-    }
-
-    /// What still holds of the earlier warning once the next message is delivered, with the incident's present text.
-    fn continued_warning(&self) -> Option<Alert> {
-        let warning = self.warning.as_ref()?;
-        let present = if self.is_in_flight { &self.latest } else { self.accepted.as_ref()? };
-        let nodes = Vec::from_iter(warning.nodes.iter().filter(|node| present.nodes.contains(node)).cloned());
-
-        let is_ending = self.is_in_flight && self.ended_since_ms.is_some();
-        let have_nodes_recovered = nodes.is_empty() && !warning.nodes.is_empty();
-        if is_ending || have_nodes_recovered || present.kind != warning.kind {
-            return None;
+        if !open.is_due() || turn == Turn::Others {
+            self.explained_since_ms = None;
+            return;
         }
-        Some(Alert { severity: warning.severity, nodes, ..present.clone() })
+
+        let mut escalations = std::mem::take(&mut self.latest.escalations);
+        escalate(&mut escalations, &[open.escalation()]);
+        self.latest = open.told_as(&self.latest.id, escalations);
+        self.is_stand_in = turn == Turn::StandIn;
+
+        let is_explained = self.explanations < MAX_EXPLANATIONS
+            && self.accepted.as_ref().is_some_and(|accepted| open.explains_more_than(accepted));
+        self.explained_since_ms = is_explained.then(|| self.explained_since_ms.unwrap_or(now_ms));
+
+        // Alertmanager notifies nobody of new annotations, so its renewals carry the present ones.
+        if audience == Audience::Mirror && !is_explained && self.new_escalations().is_empty() {
+            self.accepted = Some(self.latest.clone());
+        }
     }
 
-    /// Whether the item belongs in the next message. An end or a change must first last for [`HOLD_MS`]. A new alert has
-    /// already waited that long before it got its item.
+    /// The escalations that the receiver has not accepted yet.
+    fn new_escalations(&self) -> Vec<Escalation> {
+        let told = self.accepted.as_ref().map_or(&[][..], |accepted| &accepted.escalations);
+        self.latest.escalations.iter().filter(|escalation| is_news(escalation, told)).cloned().collect()
+    }
+
+    /// The alert for the next message. An update about the cause repeats the last escalation.
+    fn news(&self) -> Alert {
+        let mut escalations = self.new_escalations();
+        if escalations.is_empty() {
+            escalations.extend(self.latest.escalations.last().cloned());
+        }
+        Alert { escalations, ..self.latest.clone() }
+    }
+
+    /// Whether the item belongs in the next message. A better cause must last as long as any other news.
     fn is_due(&self, now_ms: u64) -> bool {
-        if self.ended_since_ms.is_some() {
-            return has_lasted(self.ended_since_ms, now_ms);
-        }
-        self.accepted.is_none() || has_lasted(self.changed_since_ms, now_ms)
+        let has_lasted = |since_ms: u64| i128::from(now_ms.saturating_sub(since_ms)) >= PENDING.as_millis();
+        self.is_over || !self.new_escalations().is_empty() || self.explained_since_ms.is_some_and(has_lasted)
     }
 }
 
@@ -277,24 +314,14 @@ impl Item {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Outbox {
     items: Vec<Item>,
+    /// The pages that were resolved last, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    resolved: Vec<SentPage>,
 }
 
 impl Outbox {
-    /// Reads a saved outbox, in this release's format or an earlier one. An unreadable outbox counts as empty, so the
-    /// open alerts are sent again.
-    pub fn read(saved: &[u8]) -> Outbox {
-        serde_json::from_slice(saved).unwrap_or_else(|_| Outbox::read_earlier_format(saved))
-    }
-
-    /// Reads the format of earlier releases, which is a map whose values are the accepted alerts.
-    fn read_earlier_format(saved: &[u8]) -> Outbox {
-        let saved_alerts: BTreeMap<String, serde_json::Map<String, Value>> =
-            serde_json::from_slice(saved).unwrap_or_default();
-        let accepted = saved_alerts.into_values().filter_map(of_earlier_release);
-        Outbox { items: accepted.map(|alert| Item::new(alert.clone(), Some(alert))).collect() }
-    }
-
-    /// Updates the outbox from the open incidents, and returns the message that is due. `turn` says which daemon sends an alert.
+    /// Updates the outbox from the unclosed incidents, and returns the message that is due. `turn` says which daemon sends
+    /// an alert.
     pub fn update(
         &mut self,
         open: &[Alert],
@@ -303,18 +330,23 @@ impl Outbox {
         now_ms: u64,
     ) -> AlertChanges {
         // For each open incident, find the index of the item that is about it, if there is one.
-        let item_indexes = pair(&self.items, open, |item, open| item.latest.match_quality(open));
+        let item_indexes = pair(&self.items, open, |item, open| item.latest.continuation(open));
+        let known_ids = Vec::from_iter(self.items.iter().map(|item| item.latest.incident.clone()));
 
-        for (index, item) in std::mem::take(&mut self.items).into_iter().enumerate() {
-            match item_indexes.iter().position(|item_index| *item_index == Some(index)) {
-                Some(open_index) => {
-                    let alert = &open[open_index];
-                    self.keep_open_item(item, alert, turn(alert), audience, now_ms);
-                }
-                None if open.iter().any(|alert| item.is_explained_by(alert)) => {
-                    self.items.push(Item { ended_since_ms: None, ..item });
-                }
-                None => self.keep_ended_item(item, now_ms),
+        for (index, mut item) in std::mem::take(&mut self.items).into_iter().enumerate() {
+            let own = item_indexes.iter().position(|paired| *paired == Some(index));
+            // Daemons that could not hear each other may each have sent a page. Both last as long as their incident.
+            let is_twin =
+                |paired: usize| known_ids[paired].is_some() && known_ids[paired] == known_ids[index];
+            let of_twin = item_indexes.iter().position(|paired| paired.is_some_and(is_twin));
+
+            if let Some(alert) = own.map(|own| &open[own]) {
+                self.keep_open_item(item, alert, turn(alert), audience, now_ms);
+            } else if let Some(alert) = of_twin.map(|of_twin| &open[of_twin]) {
+                item.update(alert, Turn::Others, audience, now_ms);
+                self.items.push(item);
+            } else {
+                self.keep_ended_item(item);
             }
         }
         for (alert, item_index) in open.iter().zip(item_indexes) {
@@ -340,24 +372,25 @@ impl Outbox {
 
     /// Marks an item as ended, and puts it back so that the receiver hears of the end. The exception is an alert that
     /// this daemon has failed to deliver as a stand-in: the daemon whose turn it was reports it as missed.
-    fn keep_ended_item(&mut self, mut item: Item, now_ms: u64) {
-        item.ended_since_ms.get_or_insert(now_ms);
+    fn keep_ended_item(&mut self, mut item: Item) {
+        item.is_over = true;
         if item.accepted.is_some() || !item.is_stand_in {
             self.items.push(item);
         }
     }
 
-    /// Adds an item for a new incident, if it has needed an operator for long enough and this daemon is to send it.
+    /// Adds an item for a new incident, if it is due and this daemon is to send it.
     fn add_if_due(&mut self, alert: &Alert, turn: Turn, now_ms: u64) {
-        if has_lasted(alert.asks_since_ms, now_ms) && turn != Turn::Others {
-            self.items.push(Item { is_stand_in: turn == Turn::StandIn, ..Item::new(alert.clone(), None) });
+        if alert.is_due() && turn != Turn::Others {
+            let latest = alert.told_as(&alert.id, vec![alert.escalation()]);
+            self.items.push(Item { is_stand_in: turn == Turn::StandIn, ..Item::new(latest, None, now_ms) });
         }
     }
 
     /// Drops the oldest items whose incidents have ended, while there are more than [`MAX_KEPT`] items.
     fn drop_excess_items(&mut self) {
         while self.items.len() > MAX_KEPT
-            && let Some(index) = self.items.iter().position(|item| item.ended_since_ms.is_some())
+            && let Some(index) = self.items.iter().position(|item| item.is_over)
         {
             self.items.remove(index);
         }
@@ -370,34 +403,40 @@ impl Outbox {
         let mut changes = AlertChanges::default();
         for item in self.items.iter_mut().filter(|item| item.is_due(now_ms)).take(max_alerts) {
             item.is_in_flight = true;
-            match (item.ended_since_ms, item.accepted.clone()) {
-                (Some(_), Some(accepted)) => changes.ended.push(accepted),
-                (Some(_), None) => changes.missed.push(item.latest.clone()),
-                (None, accepted) => {
-                    changes.began.push(item.latest.clone());
-                    changes.outdated.extend(accepted);
+            match &item.accepted {
+                // A message that seemed to fail may have arrived, so the all-clear covers its escalations too.
+                Some(accepted) if item.is_over => {
+                    changes
+                        .ended
+                        .push(Alert { escalations: item.latest.escalations.clone(), ..accepted.clone() });
                 }
+                None if item.is_over => changes.missed.push(item.latest.clone()),
+                _ => changes.began.push(item.news()),
             }
-            changes.outdated.extend(item.warning.clone());
         }
-        changes.continued = self.items.iter().filter_map(Item::continued_warning).collect();
         changes
     }
 
     /// Notes that the receiver has accepted the last message.
     pub fn delivered(&mut self) {
-        let has_delivered_end = |item: &Item| item.is_in_flight && item.ended_since_ms.is_some();
-        self.items.retain(|item| !has_delivered_end(item));
+        let ended = Vec::from_iter(self.items.extract_if(.., |item| item.is_in_flight && item.is_over));
+        for page in ended.iter().filter_map(|item| item.page("")) {
+            self.note_resolved(&page);
+        }
 
         for item in self.items.iter_mut().filter(|item| item.is_in_flight) {
             if item.accepted.as_ref().is_some_and(|accepted| item.latest.explains_more_than(accepted)) {
                 item.explanations = item.explanations.saturating_add(1);
             }
-            item.warning = item.continued_warning();
             item.accepted = Some(item.latest.clone());
-            item.changed_since_ms = None;
+            item.explained_since_ms = None;
             item.is_in_flight = false;
         }
+    }
+
+    /// Every alert that the receiver has or is yet to get, in its latest version.
+    pub fn alerts(&self) -> impl Iterator<Item = &Alert> {
+        self.items.iter().map(|item| &item.latest)
     }
 
     /// What the receiver believes to be open.
@@ -415,19 +454,6 @@ impl Outbox {
         let mut sent = self.items.iter().filter(|item| item.is_in_flight).peekable();
         sent.peek().is_some() && sent.all(|item| item.is_stand_in && item.accepted.is_none())
     }
-}
-
-/// Whether `since_ms` is set and lies at least [`HOLD_MS`] in the past.
-fn has_lasted(since_ms: Option<u64>, now_ms: u64) -> bool {
-    since_ms.is_some_and(|at| now_ms.saturating_sub(at) >= HOLD_MS)
-}
-
-/// Releases up to 0.1.1 saved an alert without its cause, and with a flag in place of its severity.
-fn of_earlier_release(mut fields: serde_json::Map<String, Value>) -> Option<Alert> {
-    let severity = if fields.get("can_wait")?.as_bool()? { Severity::Warning } else { Severity::Critical };
-    fields.insert("severity".into(), severity.as_str().into());
-    let alert: Alert = serde_json::from_value(fields.into()).ok()?;
-    Some(Alert { cause: triage::evidence::released::cause_titled(&alert.title), ..alert })
 }
 
 #[cfg(test)]

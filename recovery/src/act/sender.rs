@@ -1,18 +1,21 @@
 //! PURE. Which of the daemons that share a webhook sends an alert.
 //!
-//! A daemon that has already sent the alert goes first. Next comes a daemon on the host of an affected node, because it
+//! Nobody sends what the webhook already has ([`super::shared_pages`]). For any news, a daemon that has already sent the
+//! alert goes first. Next comes a daemon on the host of an affected node, because it
 //! knows most. The lowest id breaks a tie. A daemon that can't reach the webhook keeps its turn, but the next daemon
 //! sends too, because its own path to the webhook may work.
 //!
 //! Each daemon tells the others its [`DaemonState`]. That lists the incidents that the daemon has *confirmed*, and those
 //! that it only *suspects*. Daemons compare incidents by their [`Subject`], which is the cause and the affected nodes.
 
-use super::outbox::Alert;
+use super::outbox::{Alert, AlertChanges, Audience, Outbox};
+use super::shared_pages::{Listings, SharedPages};
+use crate::status::PublishedStatus;
 use api::witness::{DaemonState, HeldIncident};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use triage::Cause;
-use triage::detectors::finding::{Severity, overlap};
+use triage::detectors::finding::overlap;
 use triage::ledger::identity::Subject;
 
 /// Whose turn it is to send an alert.
@@ -32,7 +35,7 @@ pub enum Turn {
 /// other hosts, so each daemon reports its own host.
 pub fn keep_to_own_host(alerts: &mut [Alert], own_nodes: &[String]) {
     let is_own = |alert: &Alert| alert.nodes.iter().any(|node| own_nodes.contains(node));
-    if alerts.iter().any(is_own) {
+    if alerts.iter().any(|alert| is_own(alert) && !alert.has_ended) {
         let elsewhere = alerts.iter_mut().filter(|alert| !alert.nodes.is_empty() && !is_own(alert));
         elsewhere.for_each(|alert| alert.asks_since_ms = None);
     }
@@ -85,13 +88,65 @@ pub struct Senders {
     pub is_halted: bool,
     /// The other daemons that share the webhook, by id.
     others: BTreeMap<String, DaemonState>,
-    /// The ids of this daemon's incidents for which another daemon has sent an alert, each with its severity then.
-    sent_by_others: BTreeMap<String, Severity>,
-    /// The `id` under which another daemon has sent an open incident's alert, by the incident's id.
-    adopted_alert_ids: BTreeMap<String, String>,
+    pages: SharedPages,
 }
 
 impl Senders {
+    /// Updates the outbox of the `webhook` from the last round, and returns the changes that are due. An alert is left out
+    /// if it `is_withheld`.
+    pub fn update_outbox(
+        &mut self,
+        outbox: &mut Outbox,
+        published: &PublishedStatus,
+        webhook: &str,
+        audience: Audience,
+        is_withheld: impl Fn(&Alert) -> bool,
+        now_ms: u64,
+    ) -> AlertChanges {
+        self.update_others(webhook, &published.other_states);
+        self.own_state = published.state();
+        self.is_halted = published.halted.is_some();
+        self.own_id.clone_from(&published.check_in.id);
+
+        let unclosed = published.alerts.as_deref().unwrap_or_default();
+        // A stalled daemon hears nobody, and knows nothing new.
+        if !published.is_stalled {
+            self.follow_pages(outbox, &published.other_pages, unclosed);
+        }
+
+        self.pages.note_news(unclosed, now_ms);
+        for alert in unclosed.iter().filter(|alert| alert.is_due() && !is_withheld(alert)) {
+            if self.turn(alert) != Turn::Others {
+                self.pages.take_over_for(alert, outbox);
+            }
+        }
+        let turn = |alert: &Alert| if is_withheld(alert) { Turn::Others } else { self.turn(alert) };
+        outbox.update(unclosed, audience, turn, now_ms)
+    }
+
+    /// Merges the other daemons' pages, and takes over those that have lost their sender.
+    fn follow_pages(&mut self, outbox: &mut Outbox, all_listings: &Listings, unclosed: &[Alert]) {
+        let mut listings = all_listings.clone();
+        listings.retain(|daemon, _| self.others.contains_key(daemon));
+        self.pages.merge(&self.own_id, &listings, unclosed, outbox);
+
+        let can_deliver = self.own_state.webhook.is_some();
+        let goes_first = |(id, other): &(&String, &DaemonState)| {
+            other.webhook.is_some() && (**id < self.own_id || !can_deliver)
+        };
+        let ahead = Vec::from_iter(self.others.iter().filter(goes_first).map(|(id, _)| id));
+        self.pages.take_over_orphans(&listings, &ahead, unclosed, outbox);
+    }
+
+    /// Tells the other daemons what this one knows the webhook to have.
+    pub fn publish(&self, outbox: &Outbox, published: &mut PublishedStatus) {
+        published.alerted = outbox.accepted_alerts();
+
+        // A check-in that is too large loses the end of this list.
+        let others = self.pages.watched().chain(outbox.resolved_pages().iter().rev()).cloned();
+        published.pages = outbox.open_pages(&published.check_in.id).chain(others).collect();
+    }
+
     /// Updates the other daemons that share this webhook. A known daemon that stops naming the webhook stays on
     /// the list: it still has the webhook, but can't deliver to it.
     pub fn update_others(&mut self, webhook: &str, running: &BTreeMap<String, DaemonState>) {
@@ -103,40 +158,6 @@ impl Senders {
         });
     }
 
-    /// Notes which of the `open` alerts the others have sent, and forgets the incidents that have ended.
-    pub fn note_sent(&mut self, open: &[Alert]) {
-        let earlier = std::mem::take(&mut self.sent_by_others);
-        for alert in open {
-            let Some((id, subject)) = alert.incident.as_ref().zip(alert.subject()) else { continue };
-            if let Some(severity) = earlier.get(id) {
-                self.sent_by_others.insert(id.clone(), *severity);
-            } else if self.others.values().any(|other| has_sent(other, subject)) {
-                self.sent_by_others.insert(id.clone(), alert.severity);
-            }
-        }
-    }
-
-    /// Gives each of the `open` alerts the `id` under which another daemon has sent it, once that daemon is gone. This one's
-    /// messages then update and resolve its page. `sent_ids` has each daemon's ids by incident.
-    pub fn adopt_alert_ids(
-        &mut self,
-        open: &mut [Alert],
-        sent_ids: &BTreeMap<String, BTreeMap<String, String>>,
-    ) {
-        let earlier = std::mem::take(&mut self.adopted_alert_ids);
-        for alert in open {
-            let Some(incident) = &alert.incident else { continue };
-            let announced = self.others.keys().find_map(|daemon| sent_ids.get(daemon)?.get(incident));
-            let Some(id) = announced.or(earlier.get(incident)) else { continue };
-
-            // Two alerts can share an incident for a while, on one daemon or on two, and must not share an id.
-            let is_first = self.adopted_alert_ids.insert(incident.clone(), id.clone()).is_none();
-            if is_first && announced.is_none() {
-                alert.id.clone_from(id);
-            }
-        }
-    }
-
     /// How many daemons have a lower id.
     pub fn rank(&self) -> u32 {
         self.others.keys().filter(|id| **id < self.own_id).count() as u32
@@ -146,9 +167,7 @@ impl Senders {
     pub fn turn(&self, alert: &Alert) -> Turn {
         let Some(subject) = alert.subject() else { return Turn::Own };
 
-        // After a fault that came and went, the sender's calm period may end before this daemon's. That is no news.
-        let sent_as = alert.incident.as_ref().and_then(|id| self.sent_by_others.get(id));
-        if alert.is_remembered && sent_as >= Some(&alert.severity) {
+        if self.pages.cover(alert) {
             return Turn::Others;
         }
 
@@ -220,7 +239,6 @@ mod tests {
     use super::Turn::*;
     use super::*;
     use crate::act::outbox::tests::alert;
-    use crate::status::PublishedStatus;
     use api::repair::Repair;
 
     fn on(nodes: &[&str]) -> Alert {
@@ -263,25 +281,6 @@ mod tests {
     }
 
     #[test]
-    fn an_alert_keeps_its_id_when_its_sender_dies() {
-        let sent = Alert { id: "first".into(), ..on(&["n2"]) };
-        let check_in = PublishedStatus { alerted: vec![sent], ..PublishedStatus::default() }.next_check_in();
-        let sent_ids = BTreeMap::from([("d1".to_owned(), check_in.facts.unwrap().alert_ids)]);
-        let state = DaemonState { webhook: Some("chat".into()), ..DaemonState::default() };
-
-        for (webhook, expected) in [("chat", "first"), ("another chat", "a")] {
-            let mut senders = Senders::default();
-            senders.update_others(webhook, &BTreeMap::from([("d1".to_owned(), state.clone())]));
-            senders.adopt_alert_ids(&mut [on(&["n2"])], &sent_ids);
-
-            let mut open = [on(&["n2", "n3"])];
-            senders.update_others(webhook, &BTreeMap::new());
-            senders.adopt_alert_ids(&mut open, &BTreeMap::new());
-            assert_eq!(open[0].id, expected);
-        }
-    }
-
-    #[test]
     fn an_alert_is_not_sent_again_while_its_sender_repairs_the_node() {
         let turn = |guarded: &str, planned: &str| {
             let state = DaemonState { guards: vec![guarded.into()], ..DaemonState::default() };
@@ -301,22 +300,6 @@ mod tests {
         assert_eq!(turn("n2", "n2"), Others);
         assert_eq!(turn("n2", "n3"), Own, "the sender has no plan for it");
         assert_eq!(turn("n3", "n2"), Own, "the sender may have lost sight of another host's node");
-    }
-
-    #[test]
-    fn an_alert_that_its_sender_has_ended_is_sent_again_only_if_the_fault_shows() {
-        let open = [on(&["n2"])];
-        let sent = HeldIncident { cause: "hung".into(), alerted: true, ..HeldIncident::default() };
-        let mut senders = Senders { own_id: "d1".into(), ..Senders::default() };
-
-        for incidents in [vec![sent], Vec::new()] {
-            let sender = DaemonState { incidents, webhook: Some("chat".into()), ..DaemonState::default() };
-            senders.update_others("chat", &[("d2".into(), sender)].into());
-            senders.note_sent(&open);
-        }
-
-        assert_eq!(senders.turn(&Alert { is_remembered: true, ..open[0].clone() }), Others);
-        assert_eq!(senders.turn(&open[0]), Own);
     }
 
     #[test]

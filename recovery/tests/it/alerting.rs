@@ -80,12 +80,16 @@ fn shared(alerts: Vec<Alert>) -> Arc<Shared> {
 }
 
 fn needs_an_operator(id: &str) -> Alert {
-    Alert {
+    let alert = Alert {
         id: id.into(),
         incident: None,
         cause: Some(triage::Cause::TwoLeaders),
         is_explained: false,
         is_remembered: false,
+        has_ended: false,
+        former_ids: Vec::new(),
+        present_severity: None,
+        escalations: Vec::new(),
         project: None,
         kind: "split_brain".into(),
         title: "split brain".into(),
@@ -96,7 +100,8 @@ fn needs_an_operator(id: &str) -> Alert {
         since_ms: 1,
         asks_since_ms: Some(1),
         account: None,
-    }
+    };
+    Alert { escalations: vec![alert.escalation()], ..alert }
 }
 
 fn loaded(folder: &Path, alerts: &Value) -> LoadedConfig {
@@ -163,15 +168,11 @@ async fn each_receiver_hears_of_a_fault_and_of_its_end_once_whatever_the_others_
             .collect()
     };
     let told = chat.wait_for(2).await.remove(1);
-    assert_eq!((of(&told, "firing"), of(&told, "resolved")), (["f2".to_owned()].into(), [].into()));
-    shared.published.write().alerts = Some(Vec::new());
-    let mut over = BTreeSet::new();
-    for count in 3.. {
-        over.extend(of(&chat.wait_for(count).await[count - 1], "resolved"));
-        if over.len() == 2 {
-            break;
-        }
-    }
+    assert_eq!(
+        (of(&told, "firing"), of(&told, "resolved")),
+        (["f2".to_owned()].into(), ["f1".to_owned()].into())
+    );
+    assert!(shared.published.read().restored_alerts.iter().any(|alert| alert.id == "f1"));
     second.cancel();
     let records = Vec::from_iter(std::iter::from_fn(|| shared.alert_records.pop()));
     let said = Vec::from_iter(records.iter().map(ToString::to_string));

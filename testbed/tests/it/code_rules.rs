@@ -130,7 +130,7 @@ const PLACES_OF_ARRIVAL: &[&str] = &[
     "monitor/src/history/reader.rs",
     "monitor/src/last_lines.rs",
     "recovery/src/act/admin.rs",
-    "recovery/src/act/outbox.rs",
+    "recovery/src/act/outbox/saved.rs",
     "recovery/src/audit/incident_history.rs",
     "recovery/src/observe/mod.rs",
     "recovery/src/observe/recorded_look.rs",

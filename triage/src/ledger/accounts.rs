@@ -11,6 +11,7 @@ use crate::diagnosis::cause::{Cause, Place, Property};
 use crate::diagnosis::host_facts::HostFact;
 use crate::evidence::cluster_view::{ClusterView, ServiceState};
 use crate::verdict::{IncidentSummary, Verdict};
+use api::page::Escalation;
 use api::witness::HeldIncident;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +37,9 @@ pub struct Stored {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
     pub end: Option<End>,
+    /// What people were to be told of the incident. Empty after its all-clear.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub escalations: Vec<Escalation>,
 }
 
 /// Who makes a claim.

@@ -9,6 +9,7 @@
 use super::Incident;
 use super::flicker::{self, Flicker};
 use super::identity::{End, FLICKER, Subject};
+use super::life::Life;
 use crate::detectors::detail::Detail;
 use crate::detectors::finding::{FaultKind, Finding, Severity};
 use crate::diagnosis::cause::{Cause, Property};
@@ -17,6 +18,7 @@ use crate::diagnosis::stops_service;
 use crate::evidence::cluster_view::{ClusterView, Hearing, NodeView};
 use crate::evidence::report::{ScrapeFailure, seconds_between};
 use crate::protection::deadlines;
+use api::page::Escalation;
 use jiff::Timestamp;
 
 /// How long the detectors may need to see a fault again after its node has restarted.
@@ -31,6 +33,9 @@ const UNMEASURED_LINK_SECONDS: f64 = 60.0;
 /// How long timed-out requests alone keep an unreachable host's incident open. Detectors confirm a lasting fault sooner.
 const UNANSWERED_SECONDS: f64 = 15.0;
 
+/// How many former ids an entry keeps. An outbox and a check-in follow each change of id within seconds.
+const MAX_FORMER_IDS: usize = 8;
+
 /// The last round in which the observer's own detectors found an incident.
 #[derive(Debug)]
 struct Detection {
@@ -44,6 +49,8 @@ struct Detection {
 pub(super) struct Entry {
     /// The incident's id. It is empty for a fact.
     pub(super) id: String,
+    /// The ids under which its alerts went before, the oldest first.
+    pub(super) former_ids: Vec<String>,
     /// The incident's finding in the last round that showed it.
     pub(super) finding: Finding,
     /// The time of the last round that showed the incident.
@@ -52,6 +59,9 @@ pub(super) struct Entry {
     pub(super) absent_rounds: u32,
     /// When and how the incident ended. `None` while it is open.
     pub(super) end: Option<End>,
+    pub(super) life: Life,
+    /// What the operator knew who has taken the incident over. `None` if nobody has.
+    pub(super) known_at_take_over: Option<Vec<Escalation>>,
     /// `None` if the observer's own detectors have never found the incident.
     last_detection: Option<Detection>,
     flicker: Flicker,
@@ -68,15 +78,26 @@ impl Entry {
         let detail = subject.project.map_or(Detail::None, |project| Detail::RedProject(project.to_owned()));
         Entry {
             id,
+            former_ids: Vec::new(),
             finding: Finding::first_seen(subject.cause, subject.nodes.to_vec(), Vec::new(), at)
                 .with_detail(detail),
             shown_at: at,
             absent_rounds: u32::MAX,
             end: None,
+            life: Life::default(),
+            known_at_take_over: None,
             last_detection: None,
             flicker: Flicker::default(),
             failed_start: None,
             waited_ms: None,
+        }
+    }
+
+    /// Notes an id by which receivers and other daemons may still know the incident.
+    pub(super) fn add_former_id(&mut self, id: String) {
+        if id != self.id && !self.former_ids.contains(&id) {
+            self.former_ids.push(id);
+            self.former_ids.drain(..self.former_ids.len().saturating_sub(MAX_FORMER_IDS));
         }
     }
 

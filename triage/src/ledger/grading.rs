@@ -149,6 +149,7 @@ impl<'a> Grader<'a> {
             account,
             needs_operator,
             waited_ms: 0,
+            escalations: Vec::new(),
             is_detected: true,
             repair: repair.map(|repair| repair.explanation.to_string()),
             facts,

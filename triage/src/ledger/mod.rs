@@ -2,7 +2,8 @@
 //!
 //! The ledger takes a round's view, findings and [`Accounts`]. It decides which incident each finding belongs to and
 //! which id the incident has ([`identity`]), when the incident pauses (`flicker`) and ends (`entry`), how severe it is and
-//! who must act (`grading`). Stored records, web pages and alerts only pass these decisions on.
+//! who must act (`grading`), and when people are notified and get the all-clear ([`life`]). Stored records, web pages and
+//! alerts only pass these decisions on.
 //!
 //! Terms:
 //! - A [`Claim`] is what another observer, or a repair plan, says about an incident.
@@ -17,14 +18,17 @@
 //! [`diagnose_on_host`], which has no memory.
 
 mod accounts;
+mod alerting;
 mod entry;
 mod flicker;
 mod grading;
 pub mod identity;
+pub mod life;
 #[cfg(test)]
 mod tests;
 
 pub use accounts::{Accounts, Claim, RepairState, Source, Stored};
+pub use alerting::Unclosed;
 
 use crate::account::Account;
 use crate::detectors::detail::Detail;
@@ -34,12 +38,15 @@ use crate::diagnosis::host_facts::{self, HostFact};
 use crate::diagnosis::{last_words, pods};
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::seconds_between;
+use alerting::Readings;
+use api::page::Escalation;
 use api::repair::{Repair, Watchdog};
 use entry::Entry;
 use flicker::UnexplainedOutages;
 use grading::Grader;
 use identity::{End, Likeness, Subject};
 use jiff::Timestamp;
+use life::Life;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -78,6 +85,9 @@ pub struct Incident {
     /// For how long the incident has needed a person.
     #[serde(skip)]
     pub waited_ms: u64,
+    /// What people are to be told of the incident. Empty while it is pending.
+    #[serde(skip)]
+    pub escalations: Vec<Escalation>,
     /// Whether this round's detectors have found the incident. If not, it is remembered or adopted.
     #[serde(skip)]
     pub is_detected: bool,
@@ -175,7 +185,13 @@ impl Ledger {
         // Add the remembered and the adopted findings: a fault may outlast its evidence, or be visible only to another
         // observer.
         let mut findings = detected.to_vec();
-        findings.extend(self.entries.iter().filter_map(|entry| entry.remembered(view, detected)));
+        let mut remembered = Vec::new();
+        for (index, entry) in self.entries.iter().enumerate() {
+            if let Some(finding) = entry.remembered(view, detected) {
+                findings.push(finding);
+                remembered.push(index);
+            }
+        }
         self.adopt(view, &claims, &mut findings);
         self.lower_outdated_warnings(&mut findings, view.at);
 
@@ -204,11 +220,22 @@ impl Ledger {
             self.add_entries_for_plans(&claims, view.at);
             self.agree_on_ids(&claims);
         }
-        for (incident, index) in incidents.iter_mut().zip(entry_indexes) {
-            incident.id = self.shown_id(&self.entries[index], incident.finding.subject(), &claims);
+        for (incident, index) in incidents.iter_mut().zip(&entry_indexes) {
+            incident.id = self.shown_id(&self.entries[*index], incident.finding.subject(), &claims);
         }
 
         let closed = self.close_absent(view, &claims);
+        self.advance_lives(&Readings {
+            view,
+            detected,
+            remembered: &remembered,
+            incidents: &incidents,
+            entry_indexes: &entry_indexes,
+        });
+        for (incident, index) in incidents.iter_mut().zip(entry_indexes) {
+            incident.escalations = self.entries[index].life.escalations().to_vec();
+        }
+
         self.prune(view.at);
         Update { incidents, closed, reopened }
     }
@@ -219,9 +246,12 @@ impl Ledger {
         open.map(|entry| (&entry.id, &entry.finding))
     }
 
-    /// Whether the fault of an open incident comes and goes.
-    pub fn has_flickering_incident(&self, view: &ClusterView) -> bool {
-        self.entries.iter().any(|entry| entry.is_open_incident() && entry.active_flicker(view).is_some())
+    /// Whether a fault may return at any moment: it comes and goes, or its alert is cooling.
+    pub fn expects_relapse(&self, view: &ClusterView) -> bool {
+        self.entries.iter().any(|entry| {
+            let is_flickering = entry.is_open_incident() && entry.active_flicker(view).is_some();
+            is_flickering || (entry.end.is_some() && !entry.life.escalations().is_empty())
+        })
     }
 
     /// The id of the open incident that a claim is about.
@@ -259,10 +289,13 @@ impl Ledger {
 
     /// Makes sure that each stored incident has an entry. The storage decides whether the incident has ended.
     fn apply_stored(&mut self, stored: &[Stored], at: Timestamp) {
-        for Stored { id, cause, nodes, project, end } in stored {
+        for Stored { id, cause, nodes, project, end, escalations } in stored {
+            let subject = Subject { cause: *cause, nodes, project: project.as_deref() };
+            if !escalations.is_empty() {
+                self.restore(id, subject, escalations, at);
+            }
             if self.is_unused_id(id) {
                 let shown_at = end.map_or(at, |end| end.at);
-                let subject = Subject { cause: *cause, nodes, project: project.as_deref() };
                 self.entries.push(Entry::new(id.clone(), subject, shown_at));
             }
             for entry in self.entries.iter_mut().filter(|entry| entry.id == *id) {
@@ -348,9 +381,9 @@ impl Ledger {
         }
 
         let mut entry_indexes = Vec::new();
-        for (incident, partner) in incidents.iter_mut().zip(partners) {
+        for (incident, partner) in incidents.iter_mut().zip(&partners) {
             let finding = &incident.finding;
-            let index = partner.unwrap_or_else(|| self.add_entry(finding, claims, at));
+            let index = partner.unwrap_or_else(|| self.add_entry(finding, claims, &partners, at));
             let is_detected = detected
                 .iter()
                 .any(|found| found.subject().likeness(finding.subject()) == Some(Likeness::Same));
@@ -361,11 +394,31 @@ impl Ledger {
         entry_indexes
     }
 
-    /// Opens an entry for a finding that continues none, and returns its index.
-    fn add_entry(&mut self, finding: &Finding, claims: &[Claim], at: Timestamp) -> usize {
+    /// Opens an entry for a finding that continues none, and returns its index. `continued` has the indexes of the entries
+    /// that other findings continue.
+    fn add_entry(
+        &mut self,
+        finding: &Finding,
+        claims: &[Claim],
+        continued: &[Option<usize>],
+        at: Timestamp,
+    ) -> usize {
         let is_fact = finding.severity == Severity::Info;
         let id = if is_fact { String::new() } else { self.new_id(claims, finding) };
-        self.entries.push(Entry::new(id, finding.subject(), at));
+        let mut entry = Entry::new(id, finding.subject(), at);
+
+        // A failure after a repair is a new incident, but people who have had no all-clear need no new page for it.
+        let mut ended = self.entries.iter_mut().enumerate().filter(|(index, earlier)| {
+            earlier.end.is_some() && !earlier.is_fact() && !continued.contains(&Some(*index))
+        });
+        if !is_fact && let Some((_, earlier)) = ended.rfind(|(_, earlier)| earlier.relapse(finding).is_some())
+        {
+            entry.life = std::mem::replace(&mut earlier.life, Life::closed());
+            entry.former_ids = std::mem::take(&mut earlier.former_ids);
+            entry.add_former_id(earlier.id.clone());
+        }
+
+        self.entries.push(entry);
         self.entries.len() - 1
     }
 
@@ -409,7 +462,9 @@ impl Ledger {
                 accounts::monitor_claim_on(claims, &entry.finding).and_then(|claim| claim.id.as_ref());
             let agreed = monitor_id.or(identity::oldest(daemon_ids)).cloned();
             if let Some(id) = agreed {
-                self.entries[index].id = id;
+                let entry = &mut self.entries[index];
+                let former_id = std::mem::replace(&mut entry.id, id);
+                entry.add_former_id(former_id);
             }
         }
     }
@@ -435,8 +490,10 @@ impl Ledger {
 
     /// Forgets the incidents that ended long ago. If too many remain, the oldest absent ones go too.
     fn prune(&mut self, at: Timestamp) {
-        self.entries
-            .retain(|entry| entry.end.is_none_or(|end| seconds_between(end.at, at) < REMEMBERED_SECONDS));
+        self.entries.retain(|entry| {
+            let is_recent = entry.end.is_none_or(|end| seconds_between(end.at, at) < REMEMBERED_SECONDS);
+            is_recent || !entry.life.escalations().is_empty()
+        });
 
         let mut surplus = self.entries.len().saturating_sub(MAX_ENTRIES);
         self.entries.retain(|entry| {
@@ -503,7 +560,9 @@ impl FindingFit {
         // Ignore the end of an entry that the last round still showed: the repair of one node does not end an incident
         // that another node still has.
         let end = if entry.absent_rounds > 0 { entry.end } else { None };
-        let likeness = entry.finding.subject().continuation(entry.shown_at, end, finding);
+        let is_cooling = end.is_some_and(|end| !end.is_repaired) && !entry.life.escalations().is_empty();
+        let relapse = if is_cooling { entry.relapse(finding) } else { None };
+        let likeness = entry.finding.subject().continuation(entry.shown_at, end, finding).or(relapse);
         let same_error_since = entry.shares_error_with(finding).then_some(Reverse(entry.finding.since));
         if likeness.is_none() && same_error_since.is_none() {
             return None;

@@ -1,3 +1,4 @@
+mod alerting;
 mod start_errors;
 
 use super::*;
@@ -86,8 +87,14 @@ fn a_fault_after_a_verified_repair_is_a_new_incident() {
     let id = book.one(Crashed).id.unwrap();
     book.rounds(1, &[]);
     let end = Some(End { at: book.view.at, is_repaired: true });
-    book.accounts.stored =
-        vec![Stored { id: id.clone(), cause: Crashed, nodes: vec!["node-3".into()], project: None, end }];
+    book.accounts.stored = vec![Stored {
+        id: id.clone(),
+        cause: Crashed,
+        nodes: vec!["node-3".into()],
+        project: None,
+        end,
+        escalations: Vec::new(),
+    }];
     assert_ne!(book.one(Crashed).id.unwrap(), id);
 }
 
@@ -248,8 +255,14 @@ fn an_incident_is_reopened_when_it_is_back_or_outlasts_its_repair() {
     assert_eq!(book.rounds(1, &found).reopened, [id.as_str()]);
 
     let end = Some(End { at: book.view.at, is_repaired: true });
-    book.accounts.stored =
-        vec![Stored { id: id.clone(), cause: Crashed, nodes: vec!["node-3".into()], project: None, end }];
+    book.accounts.stored = vec![Stored {
+        id: id.clone(),
+        cause: Crashed,
+        nodes: vec!["node-3".into()],
+        project: None,
+        end,
+        escalations: Vec::new(),
+    }];
     assert!(book.rounds(5, &found).reopened.is_empty());
     assert_eq!(book.rounds(1, &found).reopened, [id]);
 }

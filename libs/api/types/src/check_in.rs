@@ -10,6 +10,7 @@
 
 use crate::change::ReportedChange;
 use crate::holds::{Holds, TakeOver};
+use crate::page::{MAX_PAGES, SentPage};
 use crate::past::MAX_CRASHES;
 use crate::repair::Repair;
 use crate::repair_orders::Pauses;
@@ -164,6 +165,11 @@ pub struct DaemonFacts {
     /// The `id` of each open alert that the daemon has sent to its webhook, by the incident's id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub alert_ids: BTreeMap<String, String>,
+    /// The pages that the daemon knows its webhook to have, and those that were resolved last. Releases up to 0.4.0
+    /// neither send nor relay this field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "crate::bounded::list::<MAX_PAGES, _, _>")]
+    pub pages: Vec<SentPage>,
     /// The pods of the daemon's nodes, if Kubernetes runs them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "crate::bounded::list::<MAX_PARSED_NODES, _, _>")]

@@ -39,6 +39,7 @@ pub mod name;
 pub mod openmetrics;
 pub mod order;
 pub mod outcome;
+pub mod page;
 pub mod past;
 pub mod performance;
 pub mod pod;

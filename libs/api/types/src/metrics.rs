@@ -203,6 +203,7 @@ metrics! {
     MONITOR_INCIDENT_START = Gauge "holdfast.monitor.incident.start.timestamp" "s" ["kind", "node", "id"] "When each incident began, until two minutes after its end. Its page is /incidents/ID.";
     MONITOR_CHANGE = Gauge "holdfast.monitor.change.timestamp" "s" ["kind", "place", "change"] "When each of the last hour's changes was made, for at most 32 of them. `change` describes it.";
     MONITOR_INCIDENT = Gauge "holdfast.monitor.incident" "{incident}" ["kind", "node", "cause", "instruction", "id", "summary", "impact", "repair", "next_step", "stops_service", "changed"] "1 for each node of each incident, with the texts of its alert.";
+    MONITOR_ALERT = Gauge "holdfast.monitor.alert" "{alert}" ["kind", "node", "severity"] "1 for each alert that an incident has raised, until its all-clear. 0 for a finding that has raised none, and for an hour after the all-clear.";
     MONITOR_UNATTENDED = Gauge "holdfast.monitor.unattended" "s" ["kind", "node"] "For how long an incident has needed an operator. The incidents of an outage share the longest time.";
     MONITOR_LINKS = Gauge "holdfast.monitor.links" "{info}" ["cluster_view", "grafana", "runbooks"] "Always 1; the labels say where the links of alerts lead.";
     MONITOR_REPAIRING = Gauge "holdfast.monitor.repairing" "{incident}" ["kind", "node"] "1 for each incident that a recovery daemon is repairing, so that it needs no operator.";

@@ -2,16 +2,30 @@ use super::*;
 use crate::act::alert_messages::{Context, Ending, Links};
 use crate::act::alertmanager::{AlertState, LabelledAlert, api_body};
 use jiff::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use triage::FaultKind::{self, NotMember};
 
+/// An alert for which the ledger has fired, at any severity and on any of the nodes in these tests.
 pub fn alert(id: &str, asks_since_ms: Option<u64>) -> Alert {
+    let nodes = ["n-a", "n-b", "n-c", "n1", "n2", "n3", "n4"].map(String::from).into();
+    Alert {
+        escalations: vec![Escalation { kind: "deadlock".into(), nodes, is_critical: true }],
+        ..pending(id, asks_since_ms)
+    }
+}
+
+fn pending(id: &str, asks_since_ms: Option<u64>) -> Alert {
     Alert {
         id: id.to_owned(),
         incident: Some(id.to_owned()),
         cause: Some(Cause::Hung),
         is_explained: false,
         is_remembered: false,
+        has_ended: false,
+        former_ids: Vec::new(),
+        present_severity: None,
+        escalations: Vec::new(),
         project: None,
         kind: "deadlock".into(),
         title: "not responding".into(),
@@ -27,6 +41,7 @@ pub fn alert(id: &str, asks_since_ms: Option<u64>) -> Alert {
 
 /// An alert with the account that a daemon of this release gives it.
 fn with_account(alert: Alert) -> Alert {
+    let alert = Alert { escalations: Vec::new(), ..alert };
     let account = json!({"title": format!("{} does not answer", alert.nodes[0]), "impact": "Tasks are accepted.",
         "evidence": alert.evidence, "sees_changes": true, "repair": {"state": "paused", "text": "Not tried"},
         "next_step": {"text": alert.why}});
@@ -55,52 +70,43 @@ const FIRING: &str = "Critical: Not responding on n-a\nEvidence  silence\nDo thi
 const OVER: &str = "Resolved: this incident is over\nWas       Not responding on n-a";
 
 #[test]
-fn an_outage_that_merges_into_its_cause_ends_only_with_that_cause() {
-    let outage = Alert { cause: Some(Cause::NoLeader), nodes: Vec::new(), ..alert("a", Some(1_000)) };
-    let disks = Alert { cause: Some(Cause::SlowDisks), ..alert("b", Some(1_000)) };
-    let open = [outage, disks];
+fn an_incident_that_reaches_another_node_is_told_again() {
+    let one = [alert("a", Some(1_000))];
+    let two = [Alert { nodes: vec!["n-a".into(), "n-b".into()], ..one[0].clone() }];
     let mut outbox = Outbox::default();
-    chat(&mut outbox, &open, 11);
+    chat(&mut outbox, &one, 11);
 
-    for second in [12, 60] {
-        assert_eq!(chat(&mut outbox, &open[1..], second), "");
-    }
-
-    chat(&mut outbox, &[], 61);
-    assert_eq!(chat(&mut outbox, &[], 71).matches("Resolved").count(), 2);
-}
-
-#[test]
-fn data_that_is_removed_on_another_node_is_told_again() {
-    let one = Alert { cause: Some(Cause::DataRemoved), ..alert("a", Some(1_000)) };
-    let two = [Alert { nodes: vec!["n-a".into(), "n-b".into()], ..one.clone() }];
-    let mut outbox = Outbox::default();
-    chat(&mut outbox, &[one], 11);
-
-    chat(&mut outbox, &two, 60);
-
-    assert!(chat(&mut outbox, &two, 70).contains("n-b"));
+    assert!(chat(&mut outbox, &two, 60).contains("n-b"));
+    assert_eq!([chat(&mut outbox, &one, 80), chat(&mut outbox, &two, 100)], ["", ""]);
 }
 
 #[test]
 fn each_incident_is_told_once_and_its_end_once() {
-    let (mut outbox, open) = (Outbox::default(), [alert("a", Some(1_000)), alert("b", None)]);
-    let again = [Alert { id: "c".into(), incident: None, ..alert("a", Some(101_000)) }];
-    let rounds: [(&[Alert], u64, &str); 10] = [
-        (&open, 10, ""),
+    let open = [alert("a", Some(1_000)), alert("b", None)];
+    let after_repair = [Alert { id: "c".into(), incident: None, ..alert("a", Some(101_000)) }];
+    let rounds: [(&[Alert], u64, &str); 7] = [
+        (&[pending("a", Some(1_000))], 10, ""),
         (&open, 11, FIRING),
         (&open, 98, ""),
         (&[alert("a", None)], 99, ""),
-        (&[], 100, ""),
-        (&again, 112, ""),
-        (&[], 113, ""),
-        (&[], 122, ""),
+        (&after_repair, 112, ""),
         (&[], 123, OVER),
         (&[], 140, ""),
     ];
+
+    let mut outbox = Outbox::default();
     for (open, second, expected) in rounds {
         assert_eq!(chat(&mut outbox, open, second), expected, "at {second}");
     }
+}
+
+#[test]
+fn a_pending_incident_does_not_take_the_page_of_a_related_one() {
+    let related = Alert { cause: Some(Cause::Crashed), nodes: vec!["n-a".into()], ..pending("b", Some(0)) };
+    let mut outbox = Outbox::default();
+    chat(&mut outbox, &[alert("a", Some(0))], 11);
+
+    assert_eq!(chat(&mut outbox, &[related], 60), OVER);
 }
 
 #[test]
@@ -110,7 +116,7 @@ fn an_incident_that_ended_while_the_chat_was_down_is_told_once_even_after_a_rest
     let mut outbox = Outbox::read(&serde_json::to_vec(&outbox).unwrap());
     let late =
         format!("{OVER}\n          It began at 1970-01-01 00:00 UTC, and its alert could not be delivered");
-    assert_eq!([20, 30, 40].map(|second| chat(&mut outbox, &[], second)), ["", &late, ""]);
+    assert_eq!([20, 30, 40].map(|second| chat(&mut outbox, &[], second)), [&late, "", ""]);
 }
 
 #[test]
@@ -125,30 +131,32 @@ fn an_undelivered_alert_that_is_left_to_another_daemon_is_dropped() {
 }
 
 #[test]
-fn a_warning_that_stays_critical_is_told_again_and_replaces_its_labels() {
-    let (critical, warning) =
-        ([alert("a", Some(0))], [Alert { severity: Severity::Warning, ..alert("a", Some(0)) }]);
+fn a_warning_that_turns_critical_is_told_again_but_not_when_it_eases() {
+    let critical = [alert("a", Some(0))];
+    let warning = [Alert { severity: Severity::Warning, ..alert("a", Some(0)) }];
+    let still_pending = [Alert { escalations: vec![warning[0].escalation()], ..alert("a", Some(0)) }];
+    let rounds = [(&warning, 10), (&still_pending, 20), (&critical, 30), (&warning, 60), (&critical, 80)];
+
     let mut outbox = Outbox::default();
-    let rounds = [
-        (&warning, 10),
-        (&critical, 20),
-        (&warning, 22),
-        (&critical, 40),
-        (&critical, 50),
-        (&warning, 60),
-        (&warning, 80),
-    ];
     assert_eq!(
         rounds.map(|(open, second)| chat(&mut outbox, open, second)),
-        [FIRING.replace("Critical", "Warning").as_str(), "", "", "", FIRING, "", ""]
+        [FIRING.replace("Critical", "Warning").as_str(), "", FIRING, "", ""]
     );
-    let [_, news] = [90_000, 100_000].map(|ms| outbox.update(&warning, Audience::Mirror, |_| Turn::Own, ms));
-    let sent = to_alertmanager(&news, &BTreeMap::new(), &Links::default(), 0);
-    let sent = [0, 1].map(|at| json!([sent[at]["labels"]["severity"], sent[at]["endsAt"]]));
-    assert_eq!(
-        sent,
-        [json!(["warning", "1970-01-01T00:05:00Z"]), json!(["critical", "1970-01-01T00:00:00Z"])]
-    );
+}
+
+#[test]
+fn the_outbox_of_release_0_4_0_keeps_its_warning_and_its_critical_alert() {
+    let saved_alert = |severity| {
+        json!({"id": "a", "incident": "a", "kind": "deadlock", "cause": "hung", "is_explained": false,
+            "title": "not responding", "nodes": ["n-a"], "why": "", "evidence": [], "severity": severity, "since_ms": 1,
+            "asks_since_ms": 1})
+    };
+    let saved = json!({"items": [{"latest": saved_alert("critical"), "told": saved_alert("critical"),
+        "warning": saved_alert("warning"), "is_stand_in": false, "explanations": 0, "tries": {}}]});
+    let mut outbox = Outbox::read(saved.to_string().as_bytes());
+
+    assert_eq!(chat(&mut outbox, &[alert("a", Some(0))], 20), "");
+    assert_eq!(mirrored(&mut outbox, &[], 40), ["n-a warning is over", "n-a critical is over"]);
 }
 
 #[test]
@@ -221,7 +229,7 @@ Details   https://m/incidents/b"
         "description": "Impact    Tasks are accepted.\nEvidence  silence\nChanged   Holdfast saw no change in the last hour\n\
             Repair    Not tried\nDo this   look at its disk",
         "runbook_url": "https://r#holdfastdeadlock",
-        "incident": "a", "incident_url": "https://m/incidents/a", "dashboard_url": "https://g/d/holdfast-recovery?var-cluster=c&from=0&to=now"});
+        "cause": "hung", "incident": "a", "incident_url": "https://m/incidents/a", "dashboard_url": "https://g/d/holdfast-recovery?var-cluster=c&from=0&to=now"});
     assert_eq!(sent[0]["annotations"], texts);
     assert_eq!(sent[0]["endsAt"], "1970-01-01T00:06:40Z");
     assert_eq!(sent[1]["endsAt"], "1970-01-01T00:01:40Z");
@@ -313,27 +321,17 @@ fn a_pager_opens_and_closes_each_incident_under_its_own_key() {
 
     // One turns critical under a new key, which a pager can't take for a duplicate. The other's end leaves it open.
     let worse = [critical.clone()];
-    assert!(pager(&mut outbox, &worse, 20).is_empty());
-    assert_eq!(pager(&mut outbox, &worse, 30), [sent("firing", "deadlock", "n-a"), warning("resolved")]);
+    assert_eq!(pager(&mut outbox, &worse, 30), [sent("firing", "deadlock", "n-a")]);
     assert_eq!(pager(&mut outbox, &worse, 31), [sent("resolved", "deadlock", "n-b")]);
 
-    let renamed = [Alert { kind: "process_crash".into(), ..critical }];
+    // Whatever becomes of the incident, it is closed under the keys that are open.
+    let renamed = [Alert { kind: "process_crash".into(), severity: Severity::Warning, ..critical }];
     assert!(pager(&mut outbox, &renamed, 40).is_empty());
-    assert_eq!(
-        pager(&mut outbox, &renamed, 50),
-        [sent("firing", "process_crash", "n-a"), sent("resolved", "deadlock", "n-a")]
-    );
-
-    // An incident that has become a warning again is closed under the key that is open.
-    let milder = [Alert { severity: Severity::Warning, ..renamed[0].clone() }];
-    assert!(pager(&mut outbox, &milder, 60).is_empty());
-    assert!(pager(&mut outbox, &[], 70).is_empty());
-    assert_eq!(pager(&mut outbox, &[], 80), [sent("resolved", "process_crash", "n-a")]);
+    assert_eq!(pager(&mut outbox, &[], 80), [warning("resolved"), sent("resolved", "deadlock", "n-a")]);
 
     // An incident that ends while the pager is down still reaches it.
     let mut outbox = Outbox::default();
     outbox.update(&worse, Audience::Pager, |_| Turn::Own, 10_000);
-    assert!(pager(&mut outbox, &[], 20).is_empty());
     assert_eq!(
         pager(&mut outbox, &[], 30),
         [sent("firing", "deadlock", "n-a"), sent("resolved", "deadlock", "n-a")]
@@ -346,7 +344,7 @@ fn ids_told(stages: &[Alert]) -> Vec<Option<String>> {
     let mut told = Vec::new();
     for (stage, minute) in stages.iter().zip(1..) {
         let mut began = Vec::new();
-        for now_ms in [0, HOLD_MS, 2 * HOLD_MS].map(|ms| minute * 60_000 + ms) {
+        for now_ms in [0, 10_000, 20_000].map(|ms| minute * 60_000 + ms) {
             began.extend(
                 outbox.update(std::slice::from_ref(stage), Audience::People, |_| Turn::Own, now_ms).began,
             );
@@ -388,10 +386,9 @@ fn an_incident_that_was_taken_over_is_not_said_to_be_over() {
     );
 }
 
-/// What Alertmanager is sent once `open` has lasted from `second` on: each alert's node, severity and state.
+/// What Alertmanager is sent at this second: each alert's node, severity and state.
 fn mirrored(outbox: &mut Outbox, open: &[Alert], second: u64) -> Vec<String> {
-    outbox.update(open, Audience::Mirror, |_| Turn::Own, second * 1_000);
-    let now_ms = second * 1_000 + HOLD_MS;
+    let now_ms = second * 1_000;
     let changes = outbox.update(open, Audience::Mirror, |_| Turn::Own, now_ms);
     outbox.delivered();
 
@@ -399,7 +396,6 @@ fn mirrored(outbox: &mut Outbox, open: &[Alert], second: u64) -> Vec<String> {
     let describe = |sent: LabelledAlert| {
         let state = match sent.state {
             AlertState::Firing { .. } => "fires",
-            AlertState::Resolved if sent.annotations.contains_key("continues_as") => "continues",
             AlertState::Resolved => "is over",
         };
         format!("{} {} {state}", sent.labels["node"], sent.labels["severity"])
@@ -418,19 +414,34 @@ fn alertmanager_gets_no_all_clear_when_a_second_node_fails() {
     assert_eq!(mirrored(&mut outbox, &two, 20), all_fire);
 
     let mut restarted = Outbox::read(&serde_json::to_vec(&outbox).unwrap());
-    assert_eq!(mirrored(&mut restarted, &two, 40), all_fire);
-    assert_eq!(mirrored(&mut restarted, &[], 60), all_fire.map(|sent| sent.replace("fires", "is over")));
+    let renewed = ["n-a warning fires", "n-a critical fires", "n-b critical fires"];
+    assert_eq!(mirrored(&mut restarted, &two, 40), renewed);
+    assert_eq!(mirrored(&mut restarted, &[], 60), renewed.map(|sent| sent.replace("fires", "is over")));
 }
 
 #[test]
-fn an_alert_that_changes_its_kind_is_over_only_for_the_nodes_that_have_recovered() {
+fn an_alert_keeps_its_labels_and_shows_the_present_cause_and_severity() {
     let hung = [Alert { nodes: vec!["n-a".into(), "n-b".into()], ..alert("a", Some(0)) }];
-    let crashed = [Alert { kind: "process_crash".into(), ..alert("a", Some(0)) }];
+    let eased = [Alert {
+        kind: "slow_follower".into(),
+        cause: Some(Cause::ThreadStuck),
+        severity: Severity::Warning,
+        ..alert("a", Some(0))
+    }];
     let mut outbox = Outbox::default();
     mirrored(&mut outbox, &hung, 0);
 
-    let sent = mirrored(&mut outbox, &crashed, 20);
-    assert_eq!(sent, ["n-a critical fires", "n-a critical continues", "n-b critical is over"]);
+    for second in [20, 40] {
+        assert_eq!(mirrored(&mut outbox, &eased, second), ["n-a critical fires", "n-b critical fires"]);
+    }
+
+    let context = Context { verdict: None, labels: &BTreeMap::new(), links: &Links::default(), now_ms: 0 };
+    let renewed = AlertChanges::default().alertmanager(&outbox.accepted_alerts(), &context).remove(0);
+    assert_eq!(renewed.labels["kind"], "deadlock");
+    assert_eq!(
+        [&renewed.annotations["cause"], &renewed.annotations["present_severity"]],
+        ["thread_stuck", "warning"]
+    );
 }
 
 #[test]

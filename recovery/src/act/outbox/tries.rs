@@ -49,7 +49,7 @@ impl Item {
         }
 
         let is_taken_over = self.latest.incident.as_ref().is_some_and(|id| attempt.taken_over.contains(id));
-        let has_ended = self.ended_since_ms.is_some();
+        let has_ended = self.is_over;
         Some(match &self.accepted {
             None if has_ended => MessageKind::LateNotice,
             Some(_) if has_ended && is_taken_over => MessageKind::TakenOver,
@@ -122,7 +122,7 @@ mod tests {
 
     /// Tries to deliver what is due in this minute, and returns what is recorded.
     fn try_at(outbox: &mut Outbox, open: &[Alert], minute: u64, outcome: DeliveryOutcome) -> Vec<String> {
-        // A change is due once it has lasted for a while.
+        // A better cause is due once it has lasted for a while.
         for second in [0, 30] {
             outbox.update(open, Audience::Mirror, |_| Turn::Own, (minute * 60 + second) * 1_000);
         }
