@@ -11,6 +11,7 @@ mod history;
 mod holds;
 mod leadership;
 mod orders;
+mod paging;
 mod pauses;
 mod privileges;
 mod process;

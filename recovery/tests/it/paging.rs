@@ -1,0 +1,89 @@
+//! A seeded simulation of who hears what: three daemons and a monitor, a webhook and an Alertmanager.
+//!
+//! It draws faults that flap, ease, worsen, change their cause and overlap, and observers that die, restart or are cut off.
+//! Only the findings are made up. The plans, ledgers, outboxes, check-ins and messages are the product's.
+//!
+//! `HOLDFAST_SEED` sets the first seed, and `HOLDFAST_SEEDS` their number.
+
+mod checks;
+mod observers;
+mod receivers;
+mod script;
+
+use observers::Site;
+use script::{Disturbance, Fault, Script, Stage, Upset};
+use triage::Cause::{DiskFull, DiskLow};
+
+/// Enough for every observer to see the script's last event, and to hear the others.
+const SETTLING_SECONDS: u64 = 10;
+
+fn play(script: &Script) -> Site {
+    let mut site = Site::new();
+    for second in 1..=script.last_second() {
+        site.play_second(script, second);
+        if second > script.last_event() + SETTLING_SECONDS && site.is_at_rest() {
+            break;
+        }
+    }
+    site
+}
+
+#[test]
+fn each_fault_has_one_id_one_page_for_each_severity_and_one_all_clear() {
+    let number =
+        |name, default| std::env::var(name).map_or(default, |number: String| number.parse().unwrap());
+    let first_seed = number("HOLDFAST_SEED", 0);
+
+    let mut misses = Vec::new();
+    for seed in first_seed..first_seed + number("HOLDFAST_SEEDS", 100) {
+        let script = Script::draw(seed);
+        let site = play(&script);
+        let found = checks::misses(&script, &site);
+        if !found.is_empty() {
+            println!("seed {seed}: {script:?}");
+            site.webhook.messages.iter().for_each(|message| println!("  {message:?}"));
+        }
+        misses.extend(found.into_iter().map(|miss| format!("seed {seed}: {miss}")));
+    }
+    assert!(misses.is_empty(), "{}", misses.join("\n"));
+}
+
+/// The disk of n2 fills up, and then has a little space again. The daemon of n2 is the first to send.
+fn disk_fills(upsets: Vec<Upset>) -> Script {
+    let stages = vec![
+        Stage { seconds: 10..70, cause: DiskLow, is_critical: false },
+        Stage { seconds: 70..130, cause: DiskFull, is_critical: true },
+        Stage { seconds: 130..200, cause: DiskLow, is_critical: false },
+    ];
+    Script { faults: vec![Fault { node: Some("n2"), stages }], upsets, lags: [0; 4] }
+}
+
+/// Who has sent each message to the webhook, and what it says.
+fn messages(script: &Script) -> Vec<String> {
+    let site = play(script);
+    assert_eq!(checks::misses(script, &site), Vec::<String>::new());
+
+    let describe = |message: &receivers::Message| {
+        let news = if message.is_firing { message.severity.as_str() } else { "all-clear" };
+        format!("{} {news}", message.sender)
+    };
+    site.webhook.messages.iter().map(describe).collect()
+}
+
+#[test]
+fn another_daemon_continues_the_page_of_a_sender_that_has_died() {
+    let script = disk_fills(vec![Upset { observer: 2, seconds: 40..u64::MAX, what: Disturbance::Down }]);
+    assert_eq!(messages(&script), ["d2 warning", "d1 critical", "d1 all-clear"]);
+}
+
+#[test]
+fn a_sender_that_returns_after_the_all_clear_does_not_repeat_it() {
+    let script = disk_fills(vec![Upset { observer: 2, seconds: 150..300, what: Disturbance::Down }]);
+    assert_eq!(messages(&script), ["d2 warning", "d2 critical", "d1 all-clear"]);
+}
+
+#[test]
+fn a_daemon_that_sees_nothing_gives_no_all_clear() {
+    let script = disk_fills(vec![Upset { observer: 1, seconds: 100..400, what: Disturbance::CutOff }]);
+    assert_eq!(messages(&script), ["d2 warning", "d2 critical", "d2 all-clear"]);
+}
