@@ -1,7 +1,7 @@
 # The monitor's incidents, the alert that wakes the recovery daemon, and the fallback for a dead monitor.
 #
-# The monitor makes the diagnosis: an incident's alert has its severity, cause and instruction. It fires only if no
-# recovery daemon has the incident in hand; `for` gives a daemon the time to wake up and say so.
+# The monitor makes the diagnosis, and decides when an incident's alerts begin and end. They keep their labels until the
+# all-clear.
 #
 # Silence is not health: a dead monitor's last word keeps an alert firing for an hour, or until a monitor exports 0.
 # Likewise, a node that died with a damaged log still has one, until it answers at any address or leaves the cluster.
@@ -22,9 +22,8 @@ groups:
             holdfast_monitor_anomalies{severity="critical", kind="unplaceable_tasks"}
           )
 
-      # 0 during a repair, unless the incident has been critical for 5 minutes. The monitor counts the first seconds
-      # itself: `for` can't tell a lasting incident from one that a single, rare scrape happened to catch. Once one
-      # cause of an outage needs an operator, all its causes count, so that they are reported together.
+      # Stands in for holdfast_monitor_alert, which monitors up to 0.4.0 lack. It is 0 during a repair, unless the incident
+      # has been critical for 5 minutes. Once one cause of an outage needs an operator, all its causes count.
       - record: incident:holdfast_unattended
         expr: |
           (incident:holdfast_open unless on (cluster, kind, node) (holdfast_monitor_repairing == 1 or holdfast_monitor_unattended_seconds < 10))
@@ -41,8 +40,8 @@ groups:
             or
           0 * incident:holdfast_open
 
-      # An incident that comes and goes, or keeps changing its severity, would never outlast `for`: its gaps are bridged.
-      - record: cluster_job_severity:holdfast_monitor_anomalies:last1h
+      # An incident that comes and goes, or keeps changing its severity, would never last long enough: its gaps are bridged.
+      - record: incident:holdfast_unattended_lately
         expr: |
           (
             max_over_time(incident:holdfast_unattended[1m]) and resets(incident:holdfast_unattended[5m]) >= 3
@@ -50,12 +49,32 @@ groups:
             last_over_time(holdfast_monitor_repairing[5m])
           )
             or
-          last_over_time(incident:holdfast_unattended[1h])
+          incident:holdfast_unattended
+
+      - record: incident:holdfast_alerting
+        expr: |
+          max by (cluster, job, node, kind, severity) (
+            holdfast_monitor_alert{kind!~"clock_offset|forgotten_voter|unplaceable_tasks|worker_held"}
+              or
+            holdfast_monitor_alert{severity="critical", kind="unplaceable_tasks"}
+          )
+            or
+          (min_over_time(incident:holdfast_unattended_lately[15s]) and incident:holdfast_unattended_lately offset 15s > 0)
+            or
+          0 * incident:holdfast_unattended_lately
+
+      - record: cluster_job_severity:holdfast_monitor_anomalies:last1h
+        expr: |
+          last_over_time(incident:holdfast_alerting[1h])
 
       # Incidents about work are kept apart, because their warnings must not wake a daemon or explain a node's alerts.
       - record: incident:holdfast_work
         expr: |
-          max by (cluster, job, kind) (holdfast_monitor_anomalies{severity!="info", kind=~"unplaceable_tasks|worker_held"})
+          max by (cluster, job, kind) (
+            holdfast_monitor_alert{kind=~"unplaceable_tasks|worker_held"} > 0
+              or
+            holdfast_monitor_anomalies{severity!="info", kind=~"unplaceable_tasks|worker_held"}
+          )
 
       # The rule reads its own last result, so that the latest texts outlive the monitor.
       - record: incident:holdfast_text
@@ -132,11 +151,27 @@ groups:
             unless on (cluster)
           holdfast_monitor_open_incident{cause="runs_failing", severity="critical"}
 
+      # A daemon's alert keeps the kind with which it began. So every kind that a node's incident has had stays covered
+      # until the monitor's own alerts about that node end.
+      - record: incident:holdfast_covered
+        expr: |
+          group by (cluster, kind, node) (
+            incident:holdfast_recent
+              or
+            (
+              (incident:holdfast_alerting > 0 or incident:holdfast_covered)
+                and on (cluster, node)
+              holdfast_monitor_alert > 0
+                and on (cluster)
+              cluster:holdfast_monitors_watching
+            )
+          )
+
       - alert: HoldfastDiagnosed
         # One alert for each incident and severity, and one for each subject that `covers` names.
         expr: |
           label_replace(incident:holdfast_recent, "incident_severity", "$1", "severity", "(.+)")
-            or label_replace(group by (cluster, kind, node) (incident:holdfast_recent), "covers", "incident", "", "")
+            or label_replace(incident:holdfast_covered, "covers", "incident", "", "")
             or label_replace(group by (cluster, node) (incident:holdfast_recent{node!="", kind!~"recovery_down|bad_report|not_member"}), "covers", "node", "", "")
             or label_replace(group by (cluster) (incident:holdfast_recent{kind!~"recovery_down|bad_report|not_member|database_corruption|database_degraded|state_divergence"}), "covers", "members", "", "")
             or label_replace(group by (cluster, reason) (holdfast_monitor_conditions{program="node", reason="monitoring_broken"} > 0), "covers", "$1", "reason", "(.+)")
@@ -153,8 +188,7 @@ groups:
       - alert: HoldfastProcessCrash
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="process_crash"} > 0
-        for: 15s
-        # When the severity changes, the old alert keeps firing until the new one does, so that no "resolved" is sent.
+        # A monitor up to 0.4.0 ends an alert when its severity changes. It must keep firing until the new one does.
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
@@ -185,7 +219,6 @@ groups:
       - alert: HoldfastNetworkPartition
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="network_partition"} > 0
-        for: 15s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
@@ -201,7 +234,6 @@ groups:
       - alert: HoldfastDatabaseCorruption
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="database_corruption"} > 0
-        for: 15s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
@@ -217,7 +249,6 @@ groups:
       - alert: HoldfastDatabaseDegraded
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="database_degraded"} > 0
-        for: 15s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
@@ -233,7 +264,6 @@ groups:
       - alert: HoldfastLogCorruption
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="log_corruption"} > 0
-        for: 15s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
@@ -249,7 +279,6 @@ groups:
       - alert: HoldfastSplitBrain
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="split_brain"} > 0
-        for: 15s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
@@ -265,7 +294,6 @@ groups:
       - alert: HoldfastTermDivergence
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="term_divergence"} > 0
-        for: 15s
         # A starved host causes elections now and then: that is one page.
         keep_firing_for: 10m
         labels:
@@ -282,7 +310,6 @@ groups:
       - alert: HoldfastStateDivergence
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="state_divergence"} > 0
-        for: 15s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
@@ -298,7 +325,6 @@ groups:
       - alert: HoldfastDeadlock
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="deadlock"} > 0
-        for: 15s
         # A sick node comes and goes: that is one page.
         keep_firing_for: 5m
         labels:
@@ -315,7 +341,6 @@ groups:
       - alert: HoldfastResourceExhaustion
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="resource_exhaustion"} > 0
-        for: 15s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
@@ -331,7 +356,6 @@ groups:
       - alert: HoldfastSlowFollower
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="slow_follower"} > 0
-        for: 15s
         # A sick node comes and goes: that is one page.
         keep_firing_for: 5m
         labels:
@@ -351,7 +375,6 @@ groups:
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="service_outage"} > 0
             or
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind=~"not_member|unplaceable_tasks", severity="critical"} > 0
-        for: 15s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
@@ -392,7 +415,7 @@ groups:
       - alert: HoldfastRecoveryDown
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="recovery_down"} > 0
-        for: 1m
+        for: 45s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
@@ -414,7 +437,7 @@ groups:
               unless on (cluster, node)
             incident:holdfast_text{kind="bad_report", cause!~"keeps_crashing|"}
           )
-        for: 1m
+        for: 45s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'

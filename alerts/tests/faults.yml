@@ -1486,3 +1486,47 @@ tests:
       - eval_time: 6m
         expr: 'ALERTS{severity!="info"}'
         exp_samples: []
+
+  - name: 'An incident that worsens, eases and changes its kind keeps its alerts until the monitor ends them'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_round_duration_seconds_count{cluster="c1", job="monitor"}'
+        values: '0+5x200'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="deadlock", node="node-2", severity="warning"}'
+        values: '1x1 0x199'
+      - series: 'holdfast_monitor_alert{cluster="c1", job="monitor", kind="deadlock", node="node-2", severity="warning"}'
+        values: '0x200'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="resource_exhaustion", node="node-2", severity="warning"}'
+        values: '_x2 1x10 0x12 1x5 0x20 1x5 0x140'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="resource_exhaustion", node="node-2", severity="critical"}'
+        values: '_x13 1x12 0x170'
+      - series: 'holdfast_monitor_alert{cluster="c1", job="monitor", kind="resource_exhaustion", node="node-2", severity="warning"}'
+        values: '_x2 0x1 1x92 0x100'
+      - series: 'holdfast_monitor_alert{cluster="c1", job="monitor", kind="resource_exhaustion", node="node-2", severity="critical"}'
+        values: '_x13 0x1 1x81 0x100'
+    promql_expr_test:
+      - eval_time: 8m
+        expr: 'group by (kind, severity) (ALERTS{alertstate="firing", wakes="recovery", kind!="", alertname!="HoldfastWakeUp"})'
+        exp_samples:
+          - {labels: '{kind="resource_exhaustion", severity="warning"}', value: 1}
+          - {labels: '{kind="resource_exhaustion", severity="critical"}', value: 1}
+      - eval_time: 8m
+        expr: 'group by (kind) (ALERTS{alertname="HoldfastDiagnosed", covers="incident"})'
+        exp_samples:
+          - {labels: '{kind="resource_exhaustion"}', value: 1}
+          - {labels: '{kind="deadlock"}', value: 1}
+      - eval_time: 10m
+        expr: 'ALERTS'
+        exp_samples: []
+
+  - name: 'A finding raises no alert unless the monitor says so'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '1x40'
+      - series: 'holdfast_monitor_alert{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '0x40'
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: HoldfastProcessCrash
+        exp_alerts: []

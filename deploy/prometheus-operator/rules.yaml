@@ -417,7 +417,7 @@ spec:
             (incident:holdfast_open{severity="critical"} and min_over_time(incident:holdfast_open[5m]) > 0 and incident:holdfast_open offset 5m)
               or
             0 * incident:holdfast_open
-        - record: cluster_job_severity:holdfast_monitor_anomalies:last1h
+        - record: incident:holdfast_unattended_lately
           expr: |
             (
               max_over_time(incident:holdfast_unattended[1m]) and resets(incident:holdfast_unattended[5m]) >= 3
@@ -425,10 +425,28 @@ spec:
               last_over_time(holdfast_monitor_repairing[5m])
             )
               or
-            last_over_time(incident:holdfast_unattended[1h])
+            incident:holdfast_unattended
+        - record: incident:holdfast_alerting
+          expr: |
+            max by (cluster, job, node, kind, severity) (
+              holdfast_monitor_alert{kind!~"clock_offset|forgotten_voter|unplaceable_tasks|worker_held"}
+                or
+              holdfast_monitor_alert{severity="critical", kind="unplaceable_tasks"}
+            )
+              or
+            (min_over_time(incident:holdfast_unattended_lately[15s]) and incident:holdfast_unattended_lately offset 15s > 0)
+              or
+            0 * incident:holdfast_unattended_lately
+        - record: cluster_job_severity:holdfast_monitor_anomalies:last1h
+          expr: |
+            last_over_time(incident:holdfast_alerting[1h])
         - record: incident:holdfast_work
           expr: |
-            max by (cluster, job, kind) (holdfast_monitor_anomalies{severity!="info", kind=~"unplaceable_tasks|worker_held"})
+            max by (cluster, job, kind) (
+              holdfast_monitor_alert{kind=~"unplaceable_tasks|worker_held"} > 0
+                or
+              holdfast_monitor_anomalies{severity!="info", kind=~"unplaceable_tasks|worker_held"}
+            )
         - record: incident:holdfast_text
           expr: |
             max by (cluster, kind, node, cause, instruction, evidence, id, summary, impact, repair, next_step, stops_service, changed) (
@@ -491,10 +509,23 @@ spec:
             group by (cluster) (incident:holdfast_open{kind="unplaceable_tasks"} > 0)
               unless on (cluster)
             holdfast_monitor_open_incident{cause="runs_failing", severity="critical"}
+        - record: incident:holdfast_covered
+          expr: |
+            group by (cluster, kind, node) (
+              incident:holdfast_recent
+                or
+              (
+                (incident:holdfast_alerting > 0 or incident:holdfast_covered)
+                  and on (cluster, node)
+                holdfast_monitor_alert > 0
+                  and on (cluster)
+                cluster:holdfast_monitors_watching
+              )
+            )
         - alert: HoldfastDiagnosed
           expr: |
             label_replace(incident:holdfast_recent, "incident_severity", "$1", "severity", "(.+)")
-              or label_replace(group by (cluster, kind, node) (incident:holdfast_recent), "covers", "incident", "", "")
+              or label_replace(incident:holdfast_covered, "covers", "incident", "", "")
               or label_replace(group by (cluster, node) (incident:holdfast_recent{node!="", kind!~"recovery_down|bad_report|not_member"}), "covers", "node", "", "")
               or label_replace(group by (cluster) (incident:holdfast_recent{kind!~"recovery_down|bad_report|not_member|database_corruption|database_degraded|state_divergence"}), "covers", "members", "", "")
               or label_replace(group by (cluster, reason) (holdfast_monitor_conditions{program="node", reason="monitoring_broken"} > 0), "covers", "$1", "reason", "(.+)")
@@ -510,7 +541,6 @@ spec:
         - alert: HoldfastProcessCrash
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="process_crash"} > 0
-          for: 15s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
@@ -540,7 +570,6 @@ spec:
         - alert: HoldfastNetworkPartition
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="network_partition"} > 0
-          for: 15s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
@@ -555,7 +584,6 @@ spec:
         - alert: HoldfastDatabaseCorruption
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="database_corruption"} > 0
-          for: 15s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
@@ -570,7 +598,6 @@ spec:
         - alert: HoldfastDatabaseDegraded
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="database_degraded"} > 0
-          for: 15s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
@@ -585,7 +612,6 @@ spec:
         - alert: HoldfastLogCorruption
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="log_corruption"} > 0
-          for: 15s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
@@ -600,7 +626,6 @@ spec:
         - alert: HoldfastSplitBrain
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="split_brain"} > 0
-          for: 15s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
@@ -615,7 +640,6 @@ spec:
         - alert: HoldfastTermDivergence
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="term_divergence"} > 0
-          for: 15s
           keep_firing_for: 10m
           labels:
             severity: '{{ $labels.severity }}'
@@ -630,7 +654,6 @@ spec:
         - alert: HoldfastStateDivergence
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="state_divergence"} > 0
-          for: 15s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
@@ -645,7 +668,6 @@ spec:
         - alert: HoldfastDeadlock
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="deadlock"} > 0
-          for: 15s
           keep_firing_for: 5m
           labels:
             severity: '{{ $labels.severity }}'
@@ -660,7 +682,6 @@ spec:
         - alert: HoldfastResourceExhaustion
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="resource_exhaustion"} > 0
-          for: 15s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
@@ -675,7 +696,6 @@ spec:
         - alert: HoldfastSlowFollower
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="slow_follower"} > 0
-          for: 15s
           keep_firing_for: 5m
           labels:
             severity: '{{ $labels.severity }}'
@@ -692,7 +712,6 @@ spec:
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="service_outage"} > 0
               or
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind=~"not_member|unplaceable_tasks", severity="critical"} > 0
-          for: 15s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
@@ -729,7 +748,7 @@ spec:
         - alert: HoldfastRecoveryDown
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="recovery_down"} > 0
-          for: 1m
+          for: 45s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
@@ -749,7 +768,7 @@ spec:
                 unless on (cluster, node)
               incident:holdfast_text{kind="bad_report", cause!~"keeps_crashing|"}
             )
-          for: 1m
+          for: 45s
           keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
