@@ -11,9 +11,8 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use triage::Cause;
 use triage::evidence::alerting::{Delivery, DeliveryOutcome, MessageKind, Routing, RoutingState, Trigger};
+use triage::ledger::life::PENDING;
 
-/// A daemon sends an alert only once its incident has needed a person for this long.
-const ALERT_DELAY: SignedDuration = SignedDuration::from_secs(10);
 /// Like messages that several daemons send within this time share a line.
 const SAME_MESSAGE_WINDOW: SignedDuration = SignedDuration::from_secs(60);
 
@@ -114,7 +113,22 @@ fn cut_short(routing: &Routing, record: &IncidentRecord, alerts: &IncidentAlerts
         RoutingState::Inhibited => Some("it was held back in favour of another alert"),
         RoutingState::Active | RoutingState::Unknown => None,
     });
-    held_back.or(record.ended_at.is_some_and(is_early).then_some("the incident ended"))
+    held_back.or(has_ended_early(routing, record, alerts, is_early).then_some("the incident ended"))
+}
+
+/// Whether the alert was resolved at a time that `is_early`.
+fn has_ended_early(
+    routing: &Routing,
+    record: &IncidentRecord,
+    alerts: &IncidentAlerts,
+    is_early: impl Fn(Timestamp) -> bool,
+) -> bool {
+    // A daemon's alert outlasts the incident's end until its all-clear.
+    let mut all_clears = alerts.deliveries.iter().filter(|delivery| {
+        delivery.receiver.name == routing.alertmanager && !is_alert(delivery) && delivery.at >= routing.at
+    });
+    let all_clear = all_clears.find(|delivery| delivery.is_accepted()).map(|delivery| delivery.at);
+    all_clear.or(record.ended_at).is_some_and(is_early)
 }
 
 fn is_same_alert(one: &Routing, other: &Routing) -> bool {
@@ -156,10 +170,11 @@ fn doubt(record: &IncidentRecord, alerts: &IncidentAlerts) -> Option<String> {
     let is_inhibited = |routing: &Routing| routing.state == RoutingState::Inhibited;
     let unsure = if alerts.routings.is_empty() {
         let is_accepted = alerts.deliveries.iter().any(|it| it.is_accepted() && is_alert(it));
-        is_accepted.then_some("Alertmanager accepted an alert, but has not said where it routed it.")
+        is_accepted
+            .then_some("Not known: Alertmanager accepted an alert, but has not said where it routed it.")
     } else {
         let is_only_inhibited = alerts.routings.iter().all(is_inhibited);
-        is_only_inhibited.then_some("Alertmanager held the alert back in favour of one about something else.")
+        is_only_inhibited.then_some("Not known: Alertmanager held the alert back in favour of another, and has not said whether it sent that one.")
     };
     unsure.map(str::to_owned)
 }
@@ -215,7 +230,7 @@ fn obstacles(alerts: &IncidentAlerts) -> Vec<String> {
 }
 
 fn why_nothing_was_sent(record: &IncidentRecord, alerts: &IncidentAlerts) -> (Reach, &'static str) {
-    let was_brief = record.ended_at.is_some_and(|end| end.duration_since(record.detected_at) < ALERT_DELAY);
+    let was_brief = record.ended_at.is_some_and(|end| end.duration_since(record.detected_at) < PENDING);
     let needed_person = record.instruction.is_some();
 
     match record.outcome {
