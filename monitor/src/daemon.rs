@@ -4,8 +4,8 @@ mod feed;
 
 pub use feed::{AuditFeed, Reading};
 
-use triage::diagnosis::host_facts::{HostFact, Process};
 use triage::evidence::daemon_api::{AuditRecord, DaemonHealth, Plan};
+use triage::evidence::host_facts::{HostFact, Process};
 use triage::ledger::identity::Subject;
 use triage::ledger::{Claim, Source};
 

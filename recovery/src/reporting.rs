@@ -62,7 +62,7 @@ pub fn report(ledger: &mut Ledger, round: &Round<'_>, decision: &mut Decision) -
     // The claims of the plans come first and in their order, which `assign_incidents` relies on.
     let plans = decision.plans.iter().map(|plan| claim(plan, history));
     let accounts = Accounts {
-        claims: plans.chain(observation.monitor.iter().flat_map(Claim::of_monitor)).collect(),
+        claims: plans.chain(observation.monitor.iter().flat_map(Verdict::claims)).collect(),
         stored: decision.records.iter().filter_map(|record| repaired_incident(record, history)).collect(),
         host_facts: host_facts(observation),
     };
@@ -71,7 +71,7 @@ pub fn report(ledger: &mut Ledger, round: &Round<'_>, decision: &mut Decision) -
     let mut findings = [planned_findings, observation.notices.clone()].concat();
     let discounted = lossy_link::discount(observation, ledger, &mut findings);
     let view = discounted.as_ref().unwrap_or(&observation.cluster);
-    let incidents = ledger.update(view, &findings, &accounts).incidents;
+    let incidents = Incident::describe_all(ledger.update(view, &findings, &accounts).incidents, view);
     assign_incidents(ledger, round, &accounts.claims, decision);
 
     // Keep watching during a pause of a fault, or its next spell would fall between two rounds.

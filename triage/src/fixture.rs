@@ -3,10 +3,10 @@
 pub mod protection;
 pub mod reports;
 
-use crate::detectors::finding::{FaultKind, Finding};
 use crate::detectors::{Limits, Window, detect_all};
 use crate::evidence::cluster_view::{ClusterView, Memory};
 use crate::evidence::report::{NodeReport, ScrapeFailure};
+use crate::fault::finding::{FaultKind, Finding};
 use api::check_in::DaemonFacts;
 use api::cluster::Report;
 use api::report::NodeFacts;

@@ -1,12 +1,15 @@
 //! From what can be seen of a cluster to what an operator is told.
 //!
-//! Data flows one way:
-//! 1. [`evidence`] asks every node for its report, and joins a round's answers into a [`ClusterView`].
-//! 2. [`detectors`] report what is wrong in that view, as [`Finding`]s.
-//! 3. [`diagnosis`] groups the findings by their [`Cause`]s.
-//! 4. [`ledger`] makes an [`Incident`] of each cause, and follows it from round to round.
-//! 5. [`verdict`] writes the headline and the next step, and [`protection`] says which safeguards would work in a
-//!    failure.
+//! Data flows one way, and each stage uses only earlier ones:
+//! 1. [`fault`] has the vocabulary: [`Cause`], [`Severity`] and [`Finding`].
+//! 2. [`evidence`] asks every node for its report, and joins a round's answers into a [`ClusterView`].
+//! 3. [`detectors`] report what is wrong in that view, as findings.
+//! 4. [`diagnosis`] groups the findings by their causes.
+//! 5. [`ledger`] makes an incident of each cause, follows it from round to round, and decides when people are told.
+//! 6. [`changes`] and [`account`] put each [`Incident`] into words.
+//! 7. [`protection`] says which safeguards would work in a failure, and [`verdict`] writes the headline and the next step.
+//!
+//! An [`Observer`] runs the stages in each round.
 //!
 //! Only the scraper and its probes do IO. The monitor, the recovery daemon and the command all use this crate, so they
 //! can't judge the same evidence differently.
@@ -19,6 +22,7 @@ pub mod changes;
 pub mod detectors;
 pub mod diagnosis;
 pub mod evidence;
+pub mod fault;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
 pub mod ledger;
@@ -27,11 +31,11 @@ pub mod protection;
 pub mod verdict;
 pub mod workers;
 
-pub use detectors::detail::Detail;
-pub use detectors::finding::{FaultKind, Finding, Severity};
-pub use diagnosis::cause::Cause;
+pub use account::{Incident, diagnose, diagnose_on_host};
 pub use evidence::cluster_view::{ClusterView, Memory, NodeState, NodeView};
 pub use evidence::report::{NodeReport, ScrapeFailure};
 pub use evidence::scrape::Scraper;
-pub use ledger::{Incident, diagnose};
+pub use fault::cause::Cause;
+pub use fault::detail::Detail;
+pub use fault::finding::{FaultKind, Finding, Severity};
 pub use observer::Observer;

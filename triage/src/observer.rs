@@ -1,14 +1,16 @@
 //! PURE. Keeps what one observer needs from round to round, and says what each round showed.
 
+use crate::account::Incident;
 use crate::changes::KnownChanges;
-use crate::detectors::finding::{FaultKind, Finding};
 use crate::detectors::{Limits, Window, detect_all, often_isolated_voter};
-use crate::diagnosis::cause::Cause;
 use crate::evidence::client_probe::ClientProbe;
 use crate::evidence::cluster_view::{ClientAddress, ClusterView, HeardDaemon, KnownCluster, Memory, NewPods};
 use crate::evidence::events::{self, Event, EventKind, LastLeader};
 use crate::evidence::report::{NodeReport, seconds_between};
-use crate::ledger::{Accounts, Incident, Ledger, Role, Unclosed, Update};
+use crate::fault::cause::Cause;
+use crate::fault::finding::{FaultKind, Finding};
+use crate::ledger::{Accounts, Ledger, Role, Unclosed, Update};
+use crate::verdict::Verdict;
 use api::condition::Statement;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -65,6 +67,13 @@ pub struct Round {
     pub events: Vec<Event>,
     /// The limits that the detectors use.
     pub limits: Limits,
+}
+
+impl Verdict {
+    /// The verdict on a round.
+    pub fn of(round: &Round) -> Verdict {
+        Verdict::new(&round.view, &round.incidents)
+    }
 }
 
 /// Runs the detectors. It keeps the evidence of earlier rounds, but not their findings.
@@ -198,6 +207,7 @@ impl Observer {
 
         let before = self.ledger.recent_findings();
         let Update { incidents, closed, reopened } = self.ledger.update(&view, &found, &input.accounts);
+        let incidents = Incident::describe_all(incidents, &view);
         let after = self.ledger.recent_findings();
 
         // The view's advice and findings come from the incidents. Add them before the view becomes immutable.

@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use triage::account::message::{Message, State};
 use triage::detectors::Limits;
-use triage::diagnosis::cause::Place;
 use triage::evidence::cluster_view::ServiceState;
 use triage::evidence::roster::Target;
 use triage::evidence::scrape::Relay;
+use triage::fault::cause::Place;
 use triage::observer::{Input, Round};
 use triage::verdict::{IncidentSummary, MonitorAnswer, Verdict};
 use triage::{Cause, Observer, Scraper, Severity};
@@ -151,7 +151,7 @@ pub async fn ask_monitor(
 
     let verdict = answer.verdict_on(ids, addresses).map_err(describe_failure)?;
     // Fill in the facts that a monitor of an earlier release leaves out.
-    let verdict = triage::evidence::released::verdict(verdict, &[], jiff::Timestamp::now());
+    let verdict = triage::verdict::released::verdict(verdict, &[], jiff::Timestamp::now());
     Ok(SourcedVerdict {
         verdict,
         source: Source::Monitor,

@@ -172,7 +172,7 @@ impl ImpactMeter {
         let is_blamed = self.blamed_outage_from == Some(outage.from);
         let began_together = outage.from.duration_since(record.started_at).abs() <= ONSET;
         let can_stop_service =
-            record.cause.is_none_or(|cause| cause.is(triage::diagnosis::cause::Property::Stops));
+            record.cause.is_none_or(|cause| cause.is(triage::fault::cause::Property::Stops));
         is_blamed || (began_together && can_stop_service)
     }
 

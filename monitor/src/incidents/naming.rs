@@ -12,7 +12,7 @@ use super::recorder::TrackedIncident;
 use super::{IncidentRecord, MARGIN};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
-use triage::diagnosis::cause::Place;
+use triage::fault::cause::Place;
 use triage::ledger::identity::FLICKER;
 use triage::{Cause, ClusterView, FaultKind, Finding, Incident};
 

@@ -14,10 +14,10 @@ use crate::incidents::IncidentRecord;
 use api::run::RunRecord;
 use program::capital;
 use triage::account::message::Label;
-use triage::diagnosis::cause::Place;
 use triage::evidence::cluster_view::Standing;
 use triage::evidence::report::shorten;
 use triage::evidence::storage;
+use triage::fault::cause::Place;
 use triage::{Cause, ClusterView, Finding, Incident, NodeState, NodeView, Severity};
 use web::fragments::{AccountRows, FindingRow, Findings, Mark, Step, Tone};
 

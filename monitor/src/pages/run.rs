@@ -19,7 +19,7 @@ use api::run::{
 };
 use api::task::TaskPage;
 use triage::ClusterView;
-use triage::diagnosis::command::cluster_option;
+use triage::account::command::cluster_option;
 use triage::evidence::report::{Span, seconds_between, shorten};
 use web::components::KeyFigure;
 use web::fragments::{Command, Mark, Tone};

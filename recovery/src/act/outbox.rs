@@ -17,7 +17,7 @@ use super::sender::Turn;
 use api::page::{Escalation, SentPage};
 use serde::{Deserialize, Serialize};
 use triage::account::Account;
-use triage::diagnosis::cause::Property;
+use triage::fault::cause::Property;
 use triage::ledger::identity::{Subject, pair};
 use triage::ledger::life::{PENDING, escalate, is_news, severity_of};
 use triage::{Cause, Severity};

@@ -15,7 +15,7 @@ use api::witness::{DaemonState, HeldIncident};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use triage::Cause;
-use triage::detectors::finding::overlap;
+use triage::fault::finding::overlap;
 use triage::ledger::identity::Subject;
 
 /// Whose turn it is to send an alert.

@@ -20,7 +20,7 @@ use api::repair::Explanation;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use triage::Cause::*;
-use triage::diagnosis::cause::Property;
+use triage::fault::cause::Property;
 use triage::{FaultKind, ScrapeFailure};
 
 /// How long a process may stay paused after the daemon has noticed it.

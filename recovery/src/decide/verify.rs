@@ -6,7 +6,7 @@ use api::cluster::{Report, Role, StateChecksum};
 use std::collections::BTreeMap;
 use triage::FaultKind;
 use triage::detectors::stalled_start::LONGEST_START_SECONDS;
-use triage::diagnosis::last_words::describe_exit;
+use triage::evidence::exits::describe_exit;
 
 /// The extra time for a node that reports that it is still working on the repair.
 const WORK_LIMIT_MS: u64 = 600_000;

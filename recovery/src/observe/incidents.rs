@@ -12,9 +12,9 @@ use crate::observe::observation::{NodeView, Observation, ProcessState, Route};
 use api::probe::Phase;
 use std::collections::{BTreeMap, BTreeSet};
 use triage::detectors::Limits;
-use triage::diagnosis::cause::Place;
-use triage::diagnosis::host_facts::{HostFact, Process};
-use triage::ledger::diagnose_on_host;
+use triage::diagnose_on_host;
+use triage::evidence::host_facts::{HostFact, Process};
+use triage::fault::cause::Place;
 use triage::observer::Detector;
 use triage::{Cause, Detail, FaultKind, Finding, ScrapeFailure, Severity};
 

@@ -32,8 +32,8 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use triage::evidence::cluster_view::HeardDaemon;
-use triage::evidence::released;
 use triage::observer::{Detector, Input};
+use triage::verdict::released;
 use triage::{ScrapeFailure, Scraper};
 
 /// The least time that a node gets to answer: a busy machine is not a stuck node.

@@ -6,9 +6,9 @@ use jiff::SignedDuration;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use triage::ScrapeFailure;
-use triage::evidence::released;
 use triage::observer::{Detector, Input};
 use triage::verdict::Verdict;
+use triage::verdict::released;
 
 /// One line of a daemon's recording. Apart from `input`, the fields are copied from the [`Observation`].
 #[derive(Debug, Serialize, Deserialize)]

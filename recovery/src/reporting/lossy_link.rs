@@ -7,9 +7,9 @@
 //! within [`RELAPSE`], and nothing else may explain an outage, such as repeated elections.
 
 use crate::observe::observation::Observation;
-use triage::diagnosis::cause::Property;
 use triage::evidence::cluster_view::NodeView;
 use triage::evidence::episode::RELAPSE;
+use triage::fault::cause::Property;
 use triage::ledger::Ledger;
 use triage::{Cause, ClusterView, Detail, Finding, Severity};
 

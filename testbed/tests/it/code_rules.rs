@@ -114,7 +114,7 @@ fn the_purity_rule_sees_uses_and_no_comments() {
     assert!(!uses("let strand::x = 1;", "rand::"));
     let pure = pure_files();
     let is_pure = |file: &str| pure.iter().any(|pure| pure == file);
-    assert!(is_pure("triage/src/diagnosis/cause.rs") && is_pure("triage/src/detectors/deadlock.rs"));
+    assert!(is_pure("triage/src/fault/cause.rs") && is_pure("triage/src/detectors/deadlock.rs"));
     assert!(!is_pure("recovery/src/driver.rs"));
 }
 
@@ -138,6 +138,7 @@ const PLACES_OF_ARRIVAL: &[&str] = &[
     "triage/src/evidence/cluster_view/daemon_facts.rs",
     "triage/src/evidence/daemon_api.rs",
     "triage/src/evidence/scrape.rs",
+    "triage/src/verdict/released.rs",
 ];
 
 #[test]
@@ -253,7 +254,7 @@ fn every_warning_is_a_passing_event_or_a_condition() {
     let files = files();
     let rules = files.iter().filter(|file| file.starts_with("alerts/rules/"));
     let alerts: String = rules.map(|file| std::fs::read_to_string(root().join(file)).unwrap()).collect();
-    let causes = std::fs::read_to_string(root().join("triage/src/diagnosis/cause.rs")).unwrap();
+    let causes = std::fs::read_to_string(root().join("triage/src/fault/cause.rs")).unwrap();
     let is_known = |name: &str| {
         causes.contains(&format!("name: \"{name}\",")) || alerts.contains(&format!("alert: {name}\n"))
     };
@@ -332,4 +333,51 @@ fn no_error_is_returned_from_inside_a_log_line() {
         }
     }
     assert!(found.is_empty(), "evaluate the `?` before the log line in: {found:?}");
+}
+
+/// The stages of `triage`, in the order in which data flows through them, each with what the crate's root re-exports of it.
+const STAGES: &[(&str, &[&str])] = &[
+    ("fault", &["Cause", "Detail", "FaultKind", "Finding", "Severity"]),
+    (
+        "evidence",
+        &["ClusterView", "Memory", "NodeReport", "NodeState", "NodeView", "ScrapeFailure", "Scraper"],
+    ),
+    ("detectors", &[]),
+    ("diagnosis", &[]),
+    ("ledger", &[]),
+    ("changes", &[]),
+    ("account", &["Incident", "diagnose", "diagnose_on_host"]),
+    ("protection", &[]),
+    ("verdict", &[]),
+    ("observer.rs", &["observer", "Observer"]),
+];
+
+#[test]
+fn each_stage_of_triage_uses_only_earlier_ones() {
+    let files = files();
+    let mut back_edges = Vec::new();
+
+    for (position, (stage, _)) in STAGES.iter().enumerate() {
+        let folder = format!("triage/src/{stage}");
+        let sources =
+            Vec::from_iter(files.iter().filter(|file| file.starts_with(&folder) && !is_test_file(file)));
+        assert!(!sources.is_empty(), "{folder} is gone");
+
+        let later = STAGES[position + 1..].iter().flat_map(|(stage, exports)| exports.iter().chain([stage]));
+        let later_names = Vec::from_iter(later.copied());
+        for file in sources {
+            for (number, line) in code(file) {
+                // The first name of a path, or all names in `crate::{…}`.
+                let names = line.split("//").next().unwrap().split("crate::").skip(1).flat_map(|path| {
+                    match path.strip_prefix('{') {
+                        Some(list) => Vec::from_iter(list.split(|c: char| !c.is_alphanumeric() && c != '_')),
+                        None => Vec::from_iter(path.split(|c: char| !c.is_alphanumeric() && c != '_').next()),
+                    }
+                });
+                let later_ones = names.filter(|name| later_names.contains(name));
+                back_edges.extend(later_ones.map(|name| format!("{file}:{number} uses {name}")));
+            }
+        }
+    }
+    assert!(back_edges.is_empty(), "move the shared code to the earlier stage:\n{}", back_edges.join("\n"));
 }

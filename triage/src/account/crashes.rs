@@ -1,14 +1,12 @@
 //! The account of nodes that keep crashing, written from the crashes that their recovery daemons have seen.
 
 use super::{NextStep, Repair, RepairProgress, Wording};
-use crate::detectors::finding::Finding;
-use crate::diagnosis::last_words::describe_exit;
 use crate::evidence::cluster_view::ClusterView;
-use api::last_words::{Exit, PastCrash};
+use crate::evidence::exits::{COMPARED_CRASHES, latest_crashes};
+use crate::fault::finding::Finding;
+use api::last_words::Exit;
 use program::headline::fill;
 
-/// How many of the latest crashes are compared. Earlier ones may have had another cause.
-const COMPARED_CRASHES: usize = 4;
 const SIGKILL: i32 = 9;
 
 /// The sorts of exit that call for different advice.
@@ -34,38 +32,12 @@ impl Ending {
     }
 }
 
-/// The node's latest crashes, the latest first, from the daemon that knows most of their exits.
-fn latest_crashes<'a>(node: &str, view: &'a ClusterView) -> Vec<&'a PastCrash> {
-    let by_daemon = view.recent_daemon_facts().map(|facts| {
-        Vec::from_iter(facts.crashes.iter().filter(|crash| crash.node == node).take(COMPARED_CRASHES))
-    });
-    by_daemon
-        .max_by_key(|crashes| crashes.iter().filter(|crash| crash.exit != Exit::default()).count())
-        .unwrap_or_default()
-}
-
 /// The sort of exit that most of the node's latest crashes are known to share.
 fn usual_ending(node: &str, view: &ClusterView) -> Ending {
     let endings = Vec::from_iter(latest_crashes(node, view).iter().map(|crash| Ending::of(&crash.exit)));
     let is_usual =
         |ending: &Ending| endings.iter().filter(|other| *other == ending).count() > COMPARED_CRASHES / 2;
     endings.iter().copied().find(is_usual).unwrap_or(Ending::Unexplained)
-}
-
-/// One line of evidence for each way in which the node's latest crashes ended.
-pub(crate) fn evidence(node: &str, view: &ClusterView) -> Vec<String> {
-    let exits =
-        Vec::from_iter(latest_crashes(node, view).iter().filter_map(|crash| describe_exit(&crash.exit)));
-
-    let mut lines = Vec::new();
-    for exit in &exits {
-        let count = exits.iter().filter(|other| *other == exit).count();
-        let line = format!("in {count} of the latest crashes of {node}, {exit}");
-        if !lines.contains(&line) {
-            lines.push(line);
-        }
-    }
-    lines
 }
 
 /// Names a cause, and gives its advice, only if it holds for every node of the incident.

@@ -1,8 +1,8 @@
 //! Which of an incident's workers are on hold. A hold is all that Holdfast can do about a worker at fault, so the
 //! account tells of it under "Repair".
 
-use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::cause::Cause;
 use program::headline::fill;
 
 /// Whether the cluster or an operator holds the worker.

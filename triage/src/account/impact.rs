@@ -1,8 +1,8 @@
 //! What an incident means for the cluster's users.
 
 use super::Situation;
-use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::ServiceState;
+use crate::fault::cause::Cause;
 
 /// A sentence on whether tasks are accepted. For some causes, a second sentence names a further danger.
 pub(super) fn of(situation: &Situation<'_>) -> String {

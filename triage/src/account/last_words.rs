@@ -2,9 +2,9 @@
 //! how the process ended, such as a failed disk or a broken program file.
 
 use super::{Command, NextStep, Wording};
-use crate::detectors::finding::Finding;
-use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::cause::Cause;
+use crate::fault::finding::Finding;
 use api::last_words::{BrokenProgram, DiskFault, DiskState, LastWords};
 use program::headline::{fill, in_words};
 

@@ -13,10 +13,10 @@
 //! A message quotes text that can't be trusted, such as a program's last log line. Each output, such as a chat or a
 //! terminal, escapes that text in its own way, with [`Message::lines`].
 
-use super::words::time_of_day;
 use super::{Account, RepairProgress};
 use crate::changes::{Group, grouped};
-use crate::detectors::finding::Severity;
+use crate::fault::finding::Severity;
+use crate::fault::words::time_of_day;
 use std::fmt;
 
 /// The most lines of evidence, and the most changes, in a message. The incident's page has the others.

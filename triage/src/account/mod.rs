@@ -6,9 +6,12 @@
 //! Invariant: an account has one next step, and no other part of it tells the operator what to do.
 
 mod client_address;
-pub(crate) mod crashes;
+pub mod command;
+mod crashes;
 mod held_workers;
 mod impact;
+mod incident;
+pub(crate) mod instruction;
 mod last_words;
 pub mod message;
 mod next_step;
@@ -25,17 +28,17 @@ mod stalled_start;
 pub mod start;
 #[cfg(test)]
 mod tests;
-pub(crate) mod title;
+mod title;
 pub mod wording;
-pub mod words;
 
+pub use incident::{Incident, diagnose, diagnose_on_host};
 pub use next_step::{Command, NextStep};
 pub use wording::Wording;
 
-use crate::detectors::finding::Finding;
-use crate::diagnosis::instruction;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::shorten;
+use crate::fault::finding::Finding;
+use crate::fault::words;
 use api::change::Change;
 use api::repair::Blocker;
 use serde::{Deserialize, Serialize};

@@ -1,13 +1,13 @@
 //! The wording of causes whose particulars are in the view: which worker, which link, which date.
 //!
-//! A [`Wording`] replaces parts of the default text, which the table of causes in `diagnosis::cause` has for each cause.
+//! A [`Wording`] replaces parts of the default text, which the table of causes in `fault::cause` has for each cause.
 
-use super::words::capitalized;
 use super::{NextStep, Situation, Wording};
-use crate::detectors::finding::Finding;
 use crate::detectors::{bad_worker, worker_held};
-use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::{ClusterView, Hearing};
+use crate::fault::cause::Cause;
+use crate::fault::finding::Finding;
+use crate::fault::words::capitalized;
 use crate::ledger::Role;
 use program::headline::{fill, in_words};
 

@@ -1,9 +1,9 @@
 //! The wording of the causes that show only over time, such as repeated crashes or a queue that has grown.
 
 use super::{Command, NextStep, Wording};
-use crate::detectors::finding::Finding;
-use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::cause::Cause;
+use crate::fault::finding::Finding;
 use api::worker::WorkerState;
 use program::headline::{fill, in_words};
 

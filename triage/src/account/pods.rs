@@ -5,10 +5,10 @@
 //! - A change to the pod template makes Kubernetes replace running pods, even while another is down. A step says so.
 
 use super::{Command, NextStep, Wording};
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::Finding;
-use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::cause::Cause;
+use crate::fault::detail::Detail;
+use crate::fault::finding::Finding;
 use api::pod::{ContainerExit, Pod, PodState, StatefulSet, set_and_ordinal};
 use program::headline::fill;
 use program::shell_word;

@@ -2,10 +2,10 @@
 
 use super::message::Message;
 use super::tests::{account_of, packaged_site};
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::{Finding, Severity, StatedCondition};
-use crate::diagnosis::cause::{Cause, Property};
 use crate::evidence::cluster_view::{ClusterView, ServiceState};
+use crate::fault::cause::{Cause, Property};
+use crate::fault::detail::Detail;
+use crate::fault::finding::{Finding, Severity, StatedCondition};
 use api::cluster::Role;
 use api::report::ReachedLimit;
 use program::condition::Reason;

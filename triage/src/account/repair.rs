@@ -3,10 +3,10 @@
 //! The input is a daemon's *report*, an [`api::repair::Repair`]. The output is the account's own [`Repair`], which has
 //! the text for people.
 
-use super::words::with_full_stop;
 use super::{Repair, RepairProgress, Situation};
-use crate::detectors::finding::{FaultKind, Severity};
-use crate::diagnosis::cause::{Cause, Property};
+use crate::fault::cause::{Cause, Property};
+use crate::fault::finding::{FaultKind, Severity};
+use crate::fault::words::with_full_stop;
 use api::repair::{Blocker, TakenStep};
 use program::headline::in_words;
 

@@ -3,9 +3,9 @@
 //! An incident also ends when its node is removed, or when another incident takes its place. So a node is said to be
 //! well again only if it takes part in the cluster now.
 
-use crate::diagnosis::cause::Cause::{self, *};
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::bytes;
+use crate::fault::cause::Cause::{self, *};
 use program::headline::{fill, in_words};
 use std::collections::BTreeMap;
 

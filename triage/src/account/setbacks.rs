@@ -2,8 +2,8 @@
 
 use super::held_workers::is_held;
 use super::{Command, NextStep, Wording};
-use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::cause::Cause;
 use api::outcome::{Outcome, Scope, Setback};
 use program::headline::fill;
 use program::shell_word;

@@ -2,7 +2,7 @@
 
 use super::wording::Wording;
 use super::{Command, NextStep};
-use crate::detectors::finding::Finding;
+use crate::fault::finding::Finding;
 use api::start::StartStage;
 
 pub(super) fn wording(finding: &Finding, stage: StartStage) -> Wording {

@@ -1,9 +1,9 @@
 //! The one way to start a node, or its recovery daemon, in this installation.
 
 use super::{Command, NextStep};
-use crate::detectors::finding::Finding;
-use crate::diagnosis::command::has_loopback_address;
+use crate::account::command::has_loopback_address;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::finding::Finding;
 use api::installation::Installation;
 use program::headline::{fill, in_words};
 use program::shell_word;

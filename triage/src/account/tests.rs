@@ -1,10 +1,10 @@
 use super::message::Message;
 use super::resolution::Present;
 use super::*;
-use crate::detectors::finding::{Severity, StatedCondition};
-use crate::diagnosis::cause::Cause;
+use crate::fault::cause::Cause;
+use crate::fault::finding::{Severity, StatedCondition};
 use crate::fixture::{Answers, Scene, reports};
-use crate::ledger::diagnose;
+
 use api::change::ChangeKind;
 use api::condition::Area;
 use api::installation::Installation;

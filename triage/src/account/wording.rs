@@ -1,8 +1,8 @@
 //! The parts of an account that a finding's [`Detail`] can word better than the default text of its cause.
 
 use super::{NextStep, Situation};
-use crate::detectors::detail::Detail;
-use crate::diagnosis::cause::Cause;
+use crate::fault::cause::Cause;
+use crate::fault::detail::Detail;
 
 /// Replacements for parts of an account. Each part that is `None` is worded from the cause alone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -7,17 +7,16 @@
 //! Invariant: a change is evidence of timing only. No detector, diagnosis or repair step reads one.
 
 mod groups;
-mod known;
 #[cfg(test)]
 mod tests;
 mod undone;
 
+pub use crate::evidence::known_changes::{ChangeReport, KnownChanges, SAME_WITHIN};
 pub use groups::{Group, grouped};
-pub use known::{ChangeReport, KnownChanges, SAME_WITHIN};
 
-use crate::detectors::finding::Finding;
-use crate::diagnosis::cause::{Cause, Place};
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::cause::{Cause, Place};
+use crate::fault::finding::Finding;
 use api::change::{self, Change, ChangeKind};
 use jiff::SignedDuration;
 use std::cmp::Reverse;

@@ -2,12 +2,12 @@
 //!
 //! The recovery daemon has timed the absence, so one round is enough.
 
-use super::detail::Detail;
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
-use crate::diagnosis::pods::describe;
 use crate::evidence::cluster_view::{ClusterView, NodeView, SPREAD_SECONDS};
+use crate::evidence::pods::describe;
 use crate::evidence::report::seconds_between;
+use crate::fault::detail::Detail;
+use crate::fault::finding::Severity;
 use api::pod::{Pod, PodState};
 use std::time::Duration;
 

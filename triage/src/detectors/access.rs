@@ -5,9 +5,9 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::ScrapeFailure;
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::difference::{Difference, difference};
+use crate::fault::finding::Severity;
 use api::access::TokenRefusal;
 
 /// For this long after a member's restart, a difference in `auth_users` may be a rolling restart in progress.

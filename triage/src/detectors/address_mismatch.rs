@@ -5,8 +5,8 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::ScrapeFailure;
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
+use crate::fault::finding::Severity;
 use api::cluster::PeerStatus;
 use api::report::LinkFault;
 use std::collections::BTreeMap;

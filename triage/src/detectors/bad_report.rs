@@ -9,9 +9,9 @@
 //! - A node that serves no metrics.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::report::{ScrapeFailure, shorten};
+use crate::fault::finding::Severity;
 use std::collections::BTreeMap;
 
 /// The fewest changes of the id at an address that show several nodes behind it. A replaced node makes one change, and a

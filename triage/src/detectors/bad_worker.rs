@@ -6,8 +6,8 @@
 
 use super::measures::{describe_setback, severity_of_setback};
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::finding::Severity;
 use api::work::BadWorker;
 
 pub(crate) fn bad_workers(view: &ClusterView) -> &[BadWorker] {

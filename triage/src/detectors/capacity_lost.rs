@@ -3,9 +3,9 @@
 //! A queue that keeps shrinking is only slower than it would have been, and is no incident.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::Span;
+use crate::fault::finding::Severity;
 use api::past::LostCapacity;
 
 /// The queue's growth must last for a number of rounds, however little time those rounds take.

@@ -5,8 +5,8 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::ScrapeFailure;
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing, NodeView};
+use crate::fault::finding::Severity;
 
 /// One finding for all such nodes: their certificates are usually issued together.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {

@@ -8,9 +8,9 @@
 //! names a node only if that node's clock was seen to jump by about the same amount.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::Span;
+use crate::fault::finding::Severity;
 use std::collections::BTreeMap;
 
 /// The most pairs that the evidence lists.

@@ -6,8 +6,8 @@
 //! answers, or an operator accepts the new one. Its kind is `SplitBrain`, as for two clusters at once.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
+use crate::fault::finding::Severity;
 
 /// One finding for all nodes, whichever of them report: it is one fault.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {

@@ -7,8 +7,8 @@
 //! is new to this version. A few reasons map to a cause of their own, because they explain what other detectors find.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::{Severity, StatedCondition};
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::finding::{Severity, StatedCondition};
 use api::condition::{Area, Condition, Program, Statement};
 use program::condition::Reason;
 

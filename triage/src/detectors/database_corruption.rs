@@ -6,9 +6,9 @@
 
 use super::measures::{CATCH_UP_SECONDS, details, lacks_descriptors};
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::storage;
+use crate::fault::finding::Severity;
 use api::cluster::Report;
 
 /// A finding for each node whose database is damaged.

@@ -5,10 +5,10 @@
 
 use super::measures::CATCH_UP_SECONDS;
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::shorten;
 use crate::evidence::storage;
+use crate::fault::finding::Severity;
 use api::history::HistoryState;
 
 /// At most one finding for each node.

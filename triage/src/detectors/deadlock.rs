@@ -12,9 +12,9 @@
 //! A process that has just started is exempt, because versions up to 0.2.0 accept connections before they can answer.
 
 use super::{Cause, Finding, Limits, Streak, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::report::{ScrapeFailure, Span, seconds_between, shorten};
+use crate::fault::finding::Severity;
 use api::cluster::Report;
 use api::service::Reason;
 

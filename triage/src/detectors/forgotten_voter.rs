@@ -6,8 +6,8 @@
 //! joined later need not be in any config, and may only be restarting. So the finding begins as a note.
 
 use super::{Cause, Finding, Limits, Window, is_absence_excused};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::finding::Severity;
 use api::cluster::Report;
 
 /// How long a voter must have been silent to every node for a warning. Nodes warn in their logs after the same time.

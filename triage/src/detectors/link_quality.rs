@@ -8,13 +8,13 @@
 //! The node to blame is the one whose links are all affected. Its peers' counts are enough for that, since the node
 //! itself may be too hard to reach.
 
-use super::detail::Detail;
 use super::measures::{COUNTED_SECONDS, dropouts_by_kind, interruptions, is_slow, votes_outlast_timeout};
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing};
 use crate::evidence::episode::RELAPSE;
 use crate::evidence::report::ScrapeFailure;
+use crate::fault::detail::Detail;
+use crate::fault::finding::Severity;
 
 /// A node is blamed if its links each have this many interruptions.
 const NODE_INTERRUPTIONS: u64 = 3;

@@ -10,12 +10,12 @@
 //! A specific cause needs evidence that excludes the other causes; without that, the node is "unreachable". A dead or hung
 //! process has its own detector.
 
-use super::detail::Detail;
 use super::link_quality::has_lost_packets;
 use super::{Cause, Finding, Limits, Streak, Window, measures};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing, NodeState, NodeView};
 use crate::evidence::report::{ScrapeFailure, shorten};
+use crate::fault::detail::Detail;
+use crate::fault::finding::Severity;
 use api::probe::{Phase, ProbeFailure};
 
 /// How long to wait before blaming the clients' path. If the whole host has gone, its peers need a moment to notice.

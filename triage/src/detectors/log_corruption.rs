@@ -8,9 +8,9 @@
 
 use super::measures::{blame, details};
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{Agreement, ClusterView, DissentIn, NodeView, dissents};
 use crate::evidence::report::shorten;
+use crate::fault::finding::Severity;
 use api::cluster::Role;
 use api::service::Reason;
 

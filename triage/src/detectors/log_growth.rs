@@ -5,9 +5,9 @@
 //! is reported if it gained more entries than requests were answered, while no task was submitted.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::{Span, seconds_between};
+use crate::fault::finding::Severity;
 use api::cluster::Report;
 
 /// The period over which growth is measured. It is long enough to absorb a burst of the leader's cleanup.

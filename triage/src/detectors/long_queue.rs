@@ -1,9 +1,9 @@
 //! Long queue: the workers finish tasks, but others wait long for their turn. It is a fact that pages nobody.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::Span;
+use crate::fault::finding::Severity;
 use api::work::Backlog;
 
 fn backlog(view: &ClusterView) -> Option<&Backlog> {

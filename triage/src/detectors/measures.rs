@@ -4,9 +4,9 @@
 //! `Window::recent` yields the newest round first.
 
 use super::{Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Dissent, Hearing, NodeView};
 use crate::evidence::report::shorten;
+use crate::fault::finding::Severity;
 use api::cluster::{PartHealth, Report};
 use api::outcome::{Harm, Outcome, Scope, Setback};
 use api::service::Service;

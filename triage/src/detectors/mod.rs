@@ -33,8 +33,6 @@ mod conditions;
 mod database_corruption;
 mod database_degraded;
 mod deadlock;
-pub mod detail;
-pub mod finding;
 mod forgotten_voter;
 mod limits;
 mod link_quality;
@@ -64,6 +62,7 @@ mod tasks_failing;
 mod term_divergence;
 mod unplaceable_tasks;
 mod window;
+mod work_causes;
 mod work_stalled;
 pub(crate) mod worker_held;
 
@@ -72,9 +71,9 @@ pub(crate) use link_quality::often_isolated_voter;
 
 pub use window::{Streak, Window};
 
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::report::seconds_between;
+use crate::fault::finding::Severity;
 use crate::{Cause, Finding};
 
 impl Finding {
@@ -159,7 +158,7 @@ pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Fi
         |name: &String| now.node(name).is_some_and(|node| is_absence_excused(node, now, window, limits));
     findings.retain(|finding| {
         matches!(finding.cause, Cause::NotMember | Cause::ForgottenVoter | Cause::CannotStart)
-            || finding.detail == detail::Detail::Pod
+            || finding.detail == crate::Detail::Pod
             || finding.nodes.is_empty()
             || !finding.nodes.iter().all(is_excused)
     });

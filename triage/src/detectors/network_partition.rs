@@ -6,12 +6,13 @@
 //! A silent link counts as *broken* only if both its ends are known to run, because a node that nobody hears may as well
 //! have lost its host. See [`is_broken`] for the exact rule.
 
-use super::detail::Detail;
 use super::{Cause, Finding, Limits, Streak, Window, measures};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing, Link, NodeView, SILENT_MS};
 use crate::evidence::report::shorten;
+use crate::fault::detail::Detail;
+use crate::fault::finding::Severity;
 use api::cluster::Report;
+use api::report::LinkFault;
 use std::collections::BTreeSet;
 
 /// The most broken links that the evidence lists.
@@ -160,4 +161,18 @@ fn describe(now: &ClusterView, link: &Link) -> String {
     let way = if is_heard { " (one way: it is heard)" } else { "" };
     let why = link.error.as_ref().map(|error| format!(": {}", shorten(error, 120))).unwrap_or_default();
     format!("{} does not hear {}{way}{why}", link.from, link.to)
+}
+
+impl Link {
+    /// The cause that the node gives for this link's failure.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        if self.secret_differs {
+            return Some(Cause::SecretDiffers);
+        }
+        match self.fault.as_ref()? {
+            LinkFault::SecretDiffers => Some(Cause::SecretDiffers),
+            LinkFault::NameUnresolved => Some(Cause::Names),
+            _ => None,
+        }
+    }
 }

@@ -3,8 +3,8 @@
 //! The cluster knows better than the config. That such a node is down is no failure.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::finding::Severity;
 
 /// A note for each such node.
 pub fn detect(now: &ClusterView, window: &Window, _: &Limits) -> Vec<Finding> {

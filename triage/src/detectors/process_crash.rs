@@ -9,9 +9,9 @@
 //! have ended.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing, NodeState, NodeView};
 use crate::evidence::report::{Span, seconds_between};
+use crate::fault::finding::Severity;
 
 /// Whether the node's process has ended: its port is closed, or it announced its stop and no peer hears it.
 fn is_down(view: &ClusterView, address: &str) -> bool {

@@ -4,9 +4,9 @@
 //! In a `Check`, the answer `No` means that the safeguard would not work.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::StatedCondition;
 use crate::evidence::cluster_view::ClusterView;
-use crate::protection::{Site, deadlines, omissions};
+use crate::evidence::safeguards::{Site, deadlines, omissions};
+use crate::fault::finding::StatedCondition;
 use api::condition::{Area, Program};
 use api::protection::{Answer, Check, Safeguard};
 

@@ -4,10 +4,10 @@
 //! A daemon *guards* a node if it can see and start the node's process.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, DAEMON_SILENCE_MS};
 use crate::evidence::report::Span;
-use crate::protection::deadlines::observer_token_checks;
+use crate::evidence::safeguards::deadlines::observer_token_checks;
+use crate::fault::finding::Severity;
 use api::protection::Answer;
 use api::service::CheckIn;
 use jiff::Timestamp;

@@ -4,9 +4,9 @@
 //! beside those of the single crashes, and no repair step follows from them.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::report::Span;
+use crate::fault::finding::Severity;
 use api::past::{CrashingWorker, MAX_CRASHES, RepeatedCrashes};
 
 /// How long a crashed node may be away before its last count is too old to show.
@@ -33,7 +33,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         });
         if held.at_least(limits.confirmations, 0.0) {
             let mut evidence = vec![describe(node.name(), crashes)];
-            evidence.extend(crate::account::crashes::evidence(node.name(), now));
+            evidence.extend(crate::evidence::exits::describe_latest_crashes(node.name(), now));
             let nodes = vec![node.name().to_owned()];
             findings.push(Finding::new(Cause::KeepsCrashing, Severity::Warning, held, nodes, evidence));
         }

@@ -6,13 +6,13 @@
 //! Each limit has a *low-water mark* somewhat below it. A shortage begins above the limit and ends only below the mark,
 //! so that a value near the limit does not start and end a finding in every round.
 
-use super::detail::{Detail, Usage, permille};
 use super::measures::{dropouts, lacks_descriptors};
 use super::{Cause, Finding, Limits, Streak, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::disk_use::DiskUse;
 use crate::evidence::report::shorten;
+use crate::fault::detail::{Detail, Usage, permille};
+use crate::fault::finding::Severity;
 use api::service::Reason;
 
 /// How long a node has to wait for CPU before that is more than a burst.

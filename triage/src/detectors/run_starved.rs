@@ -3,9 +3,9 @@
 //! A higher priority may be meant to do just that, so this is a fact that pages nobody.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::Span;
+use crate::fault::finding::Severity;
 use api::past::StarvedRun;
 
 /// One finding, with a line for each run.

@@ -4,9 +4,9 @@
 //! errors that clients get. The headline does not wait for this finding.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, LASTING_OUTAGE, NodeState, NodeView};
 use crate::evidence::report::shorten;
+use crate::fault::finding::Severity;
 
 /// How long clients must fail before that is a finding. This gives the other detectors time to name a cause.
 const OUTAGE_SECONDS: f64 = LASTING_OUTAGE.as_secs() as f64;

@@ -5,9 +5,9 @@
 
 use super::measures::{describe_setback, severity_of_setback};
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::detail::Detail;
+use crate::fault::finding::Severity;
 
 /// One finding for each cause, and one for each red project.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {

@@ -3,10 +3,10 @@
 //! Such a key is changed one node at a time, so a difference is only a note while the change may still be spreading.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::difference::difference;
 use crate::evidence::report::seconds_between;
+use crate::fault::finding::Severity;
 
 /// How long after a member's restart or reload the others may still follow.
 const ROLL_OUT_SECONDS: f64 = 120.0;

@@ -12,8 +12,8 @@ use super::measures::{
     SYNC_SECONDS, is_linked, link_delay_ms, sync_ms, typical_sync_ms, votes_outlast_timeout,
 };
 use super::{Cause, Finding, Limits, Streak, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::finding::Severity;
 
 /// A node that will have caught up within this time at its present speed is not slow.
 const CATCHING_UP_SECONDS: f64 = 30.0;

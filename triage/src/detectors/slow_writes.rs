@@ -6,12 +6,12 @@
 //! Invariant: a voter goes unnamed beside a named leader only if it is more than twice as fast. So leadership does not
 //! move among voters that are about equally slow.
 
-use super::detail::Detail;
 use super::measures::{STARVED_PERCENT, link_delay_ms};
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::{Span, seconds_between};
+use crate::fault::detail::Detail;
+use crate::fault::finding::Severity;
 use api::performance::{Latency, Performance};
 
 /// The fewest commits from which a period is judged.

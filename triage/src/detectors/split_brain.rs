@@ -13,8 +13,8 @@
 
 use super::measures::{SYNC_SECONDS, typical_sync_ms};
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing, LeaderClaim, NodeState, NodeView};
+use crate::fault::finding::Severity;
 use std::collections::BTreeMap;
 
 /// Findings for every sign of more than one leader or cluster.

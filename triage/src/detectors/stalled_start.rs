@@ -4,11 +4,11 @@
 //! reports progress and stays below [`LONGEST_START_SECONDS`].
 //! A process that does not answer at all is the matter of the `deadlock` detector.
 
-use super::detail::Detail;
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::report::{Span, bytes};
+use crate::fault::detail::Detail;
+use crate::fault::finding::Severity;
 use api::start::{STARTING, StartProgress};
 
 /// A start that still reads after this time may be in a loop, or on a disk that is as good as dead.

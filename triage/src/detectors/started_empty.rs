@@ -4,9 +4,9 @@
 //! If it is on another file system, the node's volume is probably not mounted, and the data is filling the wrong disk.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, EmptyStart};
 use crate::evidence::report::bytes;
+use crate::fault::finding::Severity;
 
 /// A finding for each such node.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {

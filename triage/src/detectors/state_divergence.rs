@@ -8,9 +8,9 @@
 
 use super::measures::blame;
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{Agreement, ClusterView, DissentIn, dissents};
 use crate::evidence::report::shorten;
+use crate::fault::finding::Severity;
 use api::admin::IntegrityCheck;
 use api::cluster::Report;
 

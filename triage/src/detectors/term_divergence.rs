@@ -17,9 +17,9 @@ use super::measures::{
     SLOW_VOTES_SECONDS, dropouts, dropouts_by_kind, typical_sync_ms, votes_outlast_timeout,
 };
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::report::{ScrapeFailure, seconds_between};
+use crate::fault::finding::Severity;
 use api::cluster::Report;
 use std::collections::BTreeMap;
 

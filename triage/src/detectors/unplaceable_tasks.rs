@@ -4,10 +4,10 @@
 //! away for some seconds, so the condition must hold for longer than that.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, ServiceState};
 use crate::evidence::report::Span;
+use crate::fault::detail::Detail;
+use crate::fault::finding::Severity;
 use api::cluster::Unplaceable;
 use api::past::StoppedWorkers;
 use api::worker::WorkerState;

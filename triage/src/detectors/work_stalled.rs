@@ -4,10 +4,10 @@
 //! longer than any recent task, or if the workers say that they can't reach the nodes.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::Span;
+use crate::fault::detail::Detail;
+use crate::fault::finding::Severity;
 use api::work::{LongTask, Stall};
 
 fn stall(view: &ClusterView) -> Option<&Stall> {

@@ -4,8 +4,8 @@
 //! continue without a held worker, only more slowly, so the operator would not notice it without this finding.
 
 use super::{Cause, Finding, Limits, Window};
-use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::finding::Severity;
 use api::worker::held_text;
 use std::collections::BTreeMap;
 

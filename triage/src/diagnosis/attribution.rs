@@ -44,7 +44,8 @@ mod tests {
 
         let update = Ledger::new(Role::Monitor, 2).update(&view, &findings, &Default::default());
 
-        let crash = update.incidents.iter().find(|incident| incident.finding.nodes.len() == 2).unwrap();
+        let incidents = crate::Incident::describe_all(update.incidents, &view);
+        let crash = incidents.iter().find(|incident| incident.finding.nodes.len() == 2).unwrap();
         for node in ["node-1", "node-3"] {
             let own_report = format!("{node}: its last report");
             assert!(crash.account.evidence.iter().any(|line| line.starts_with(&own_report)), "{crash:?}");

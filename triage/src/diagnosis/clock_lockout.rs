@@ -5,9 +5,9 @@
 //! a bad link spoils the measurement.
 
 use super::Explained;
-use super::cause::{Cause, Place};
-use crate::detectors::finding::Finding;
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::cause::{Cause, Place};
+use crate::fault::finding::Finding;
 
 /// Whether the finding is about a clock that keeps its host from connecting.
 pub(super) fn is_lockout(finding: &Finding, view: &ClusterView) -> bool {

@@ -11,10 +11,10 @@
 //! worker or daemon too, so a refusal is added to the incident about its absence.
 
 use super::Explained;
-use super::cause::{Cause, Place, Property};
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::{Finding, Severity, StatedCondition};
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::cause::{Cause, Place, Property};
+use crate::fault::detail::Detail;
+use crate::fault::finding::{Finding, Severity, StatedCondition};
 use api::condition::{Area, MAX_TEXT_BYTES};
 use program::condition::Reason;
 
@@ -22,14 +22,6 @@ use program::condition::Reason;
 const MAX_LINES: usize = 8;
 /// The most incidents that conditions open.
 const MAX_INCIDENTS: usize = 16;
-
-impl Finding {
-    /// Whether the finding is a node's report that it refuses a worker or a daemon, which may explain why one is missing.
-    pub fn is_refusal(&self) -> bool {
-        let reason = self.condition_reason().and_then(Reason::parse);
-        matches!(reason, Some(Reason::WorkerRefused | Reason::HandshakeFails | Reason::DaemonRefused))
-    }
-}
 
 /// What a refusal adds to the title and the evidence of an incident.
 pub(crate) fn refusal_clause(reason: Reason) -> &'static str {

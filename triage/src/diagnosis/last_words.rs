@@ -3,36 +3,12 @@
 //! *Last words* are what the host knows about the end of the process: its exit status and last error, and any fault of
 //! its disk or program file. Every observer uses the same facts, so an alert is the same whichever daemon sends it.
 
-use super::cause::Cause;
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::Finding;
-use crate::evidence::cluster_view::{ClusterView, DAEMON_SILENCE_MS};
-use api::last_words::{BrokenProgram, DiskFault, DiskState, Exit, LastWords};
-
-impl ClusterView {
-    /// The last words of a node that gives no report. The observer's own inspection is preferred, because it is newer
-    /// than any check-in. Daemons that have gone silent are ignored, because their facts may be outdated.
-    pub fn last_words(&self, node: &str) -> Option<&LastWords> {
-        if self.report_of(node).is_some() {
-            return None;
-        }
-        let is_about_node = |words: &&LastWords| words.node == node;
-        if let Some(inspected) = self.own_last_words.iter().find(is_about_node) {
-            return Some(inspected);
-        }
-
-        // Of two daemons that watch the node, only the one on its host can see its disk and its program file. So
-        // prefer the last words that say something about those.
-        let running = self.heard_daemons.iter().filter(|daemon| daemon.age_ms < DAEMON_SILENCE_MS);
-        let heard = running.flat_map(|daemon| &daemon.facts.last_words).filter(is_about_node);
-        heard.max_by_key(|words| (words.disk.is_some(), words.program.is_some()))
-    }
-
-    /// Whether the node has ended on a disk on which it would fail again.
-    pub fn has_ended_on_failed_disk(&self, node: &str) -> bool {
-        self.last_words(node).is_some_and(|words| words.failed_disk().is_some())
-    }
-}
+use crate::evidence::cluster_view::ClusterView;
+use crate::evidence::exits::describe_exit;
+use crate::fault::cause::Cause;
+use crate::fault::detail::Detail;
+use crate::fault::finding::Finding;
+use api::last_words::{BrokenProgram, DiskFault, DiskState};
 
 /// Changes the cause to `DiskFailing` if the finding's node has ended and its disk has failed.
 ///
@@ -84,35 +60,6 @@ pub(crate) fn quote(finding: &mut Finding, view: &ClusterView) {
     finding.evidence.extend(further);
 }
 
-/// How a process ended, as a line of evidence; none if nothing is known.
-pub fn describe_exit(exit: &Exit) -> Option<String> {
-    let end = match (exit.status, exit.signal) {
-        _ if exit.out_of_memory => "the kernel killed its process for lack of memory".to_owned(),
-        (Some(status), _) => format!("its process ended with exit status {status}"),
-        (_, Some(signal)) => format!("its process {}", describe_signal(signal)),
-        _ if exit.last_error.is_some() => "its process ended".to_owned(),
-        _ => return None,
-    };
-    Some(match &exit.last_error {
-        Some(error) => format!("{end}, and its last error was \"{error}\""),
-        None => end,
-    })
-}
-
-/// The numbers are those of Linux on the supported processors.
-fn describe_signal(signal: i32) -> String {
-    match signal {
-        1 => "ended on SIGHUP".to_owned(),
-        4 => "crashed on an instruction that this processor lacks (SIGILL)".to_owned(),
-        6 => "aborted (SIGABRT)".to_owned(),
-        7 => "crashed on a memory or disk error (SIGBUS)".to_owned(),
-        9 => "was killed (SIGKILL)".to_owned(),
-        11 => "crashed (SIGSEGV)".to_owned(),
-        15 => "ended on SIGTERM".to_owned(),
-        _ => format!("was killed by signal {signal}"),
-    }
-}
-
 /// Why a program can't start, as a line of evidence.
 pub fn describe_program(program: &BrokenProgram) -> String {
     let BrokenProgram { path, error, .. } = program;
@@ -140,6 +87,7 @@ mod tests {
     use crate::Incident;
     use crate::fixture::{Answers, reports};
     use crate::observer::{Input, Observer};
+    use api::last_words::{Exit, LastWords};
 
     /// The incidents of an observer that sees node-3 die, and hears these words from the daemon on its host.
     fn rounds(told: &[Option<LastWords>]) -> Vec<Vec<Incident>> {

@@ -9,24 +9,21 @@
 //! A finding that nothing explains is a root itself. Each root becomes one incident.
 
 pub mod attribution;
-pub mod cause;
 mod clock_lockout;
-pub mod command;
 mod conditions;
 pub mod host_facts;
-pub(crate) mod instruction;
 pub mod last_words;
-pub mod pods;
+pub(crate) mod pods;
 pub(crate) mod start_errors;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use conditions::refusal_clause;
 
-use crate::detectors::finding::{Finding, Severity};
-use crate::diagnosis::cause::Cause::{self, *};
-use crate::diagnosis::cause::{Place, Property};
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::cause::Cause::{self, *};
+use crate::fault::cause::{Place, Property};
+use crate::fault::finding::{Finding, Severity};
 use api::cluster::{Report, Role};
 use api::outcome::Outcome;
 
@@ -270,15 +267,11 @@ pub(crate) fn stops_service(finding: &Finding, view: &ClusterView) -> bool {
         && is_in_the_way
 }
 
-/// The cause and its nodes, in a few words.
-pub(crate) fn summary(finding: &Finding, view: &ClusterView) -> String {
-    match &finding.nodes[..] {
-        // The title of a condition names its programs.
-        _ if finding.cause == Condition && finding.condition_reason().is_some() => finding.title(),
-        [] => finding.title(),
-        [_, _, ..] if finding.nodes.len() == view.nodes.len() => {
-            format!("{} on all nodes", finding.title())
-        }
-        nodes => format!("{} on {}", finding.title(), nodes.join(", ")),
+/// The advice that the nodes give if the cluster needs the vote of the finding's node, which has lost its log.
+pub(crate) fn advice_on_lost_log<'a>(finding: &Finding, view: &'a ClusterView) -> Option<&'a String> {
+    if !matches!(finding.cause, DataRemoved | LogDamaged) {
+        return None;
     }
+    let mut names = finding.nodes.iter().chain(&view.quorum.voters);
+    names.find_map(|name| view.node(name)?.facts.lost_log_instruction.as_ref())
 }

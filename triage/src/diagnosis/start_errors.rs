@@ -4,9 +4,9 @@
 //! stopped refuses to start, and one that still runs warns that its next start would fail. All quote the same error.
 
 use super::Explained;
-use super::cause::Cause;
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::{Finding, Severity};
+use crate::fault::cause::Cause;
+use crate::fault::detail::Detail;
+use crate::fault::finding::{Finding, Severity};
 use program::condition::Reason;
 
 /// The conditions with which a running program warns of its next start.

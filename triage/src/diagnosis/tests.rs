@@ -1,4 +1,5 @@
 use super::*;
+use crate::account::instruction;
 use crate::evidence::cluster_view::ServiceState;
 use crate::evidence::report::ScrapeFailure;
 use crate::fixture::{Answers, Scene};

@@ -49,9 +49,9 @@ pub(crate) use service::SILENT_MS;
 pub use service::{LASTING_OUTAGE, OUTAGE_MS, ServiceHealth, ServiceState};
 pub use standing::Standing;
 
-use crate::detectors::finding::{Finding, Severity};
 use crate::evidence::episode::Episode;
 use crate::evidence::report::{NodeReport, Probe, ScrapeFailure, seconds_between};
+use crate::fault::finding::{Finding, Severity};
 use api::cluster::{Maintenance, Report, Role, Slots};
 use api::installation::Installation;
 use api::probe::Phase;
@@ -329,7 +329,7 @@ pub struct ClusterView {
     pub own_last_words: Vec<api::last_words::LastWords>,
     /// The last day's changes, by the observer's clock.
     #[serde(skip)]
-    pub changes: crate::changes::KnownChanges,
+    pub changes: super::known_changes::KnownChanges,
     /// How each node was run when it last reported, by its name. Releases up to 0.2.0 don't say.
     #[serde(skip)]
     pub installations: BTreeMap<String, Installation>,
@@ -338,7 +338,7 @@ pub struct ClusterView {
     pub progress: progress::WorkProgress,
     /// The voters that lack a safeguard which others have.
     #[serde(skip)]
-    pub omissions: crate::protection::omissions::Omissions,
+    pub omissions: crate::evidence::safeguards::omissions::Omissions,
     /// The members whose present process has started on an empty data directory, by name.
     #[serde(skip)]
     pub empty_starts: BTreeMap<String, EmptyStart>,

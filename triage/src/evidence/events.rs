@@ -3,9 +3,9 @@
 //! Events only record changes. For example, a short time without a leader is an event, and the detectors decide whether
 //! it is also a problem.
 
-use crate::detectors::finding::{FaultKind, Finding, Severity};
 use crate::evidence::cluster_view::{ClusterView, NodeState, Standing};
 use crate::evidence::report::{Span, seconds_between};
+use crate::fault::finding::{FaultKind, Finding, Severity};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 

@@ -6,11 +6,10 @@
 //! id, cause and nodes. A daemon *guards* the nodes that it can restart.
 
 use super::identity::{self, End, Likeness, Subject};
-use crate::detectors::finding::{Finding, Severity};
-use crate::diagnosis::cause::{Cause, Place, Property};
-use crate::diagnosis::host_facts::HostFact;
-use crate::evidence::cluster_view::{ClusterView, ServiceState};
-use crate::verdict::{IncidentSummary, Verdict};
+use crate::evidence::cluster_view::ClusterView;
+use crate::evidence::host_facts::HostFact;
+use crate::fault::cause::{Cause, Place, Property};
+use crate::fault::finding::{Finding, Severity};
 use api::page::Escalation;
 use api::witness::HeldIncident;
 use serde::{Deserialize, Serialize};
@@ -105,36 +104,6 @@ impl Claim {
             instruction: String::new(),
             condition: None,
         }
-    }
-
-    /// One claim for each incident in the monitor's verdict that is graver than `Info`.
-    ///
-    /// If the monitor does not know whether the cluster serves, its claims are bare. Claims about credentials are the
-    /// exception, and are always complete.
-    pub fn of_monitor(verdict: &Verdict) -> Vec<Claim> {
-        let claim = |incident: &IncidentSummary| {
-            let subject =
-                Subject { project: incident.project(), ..Subject::parse(&incident.cause, &incident.nodes)? };
-            let bare_claim = Claim::identifying(Source::Monitor, incident.id.as_ref(), subject);
-            if verdict.service.state == ServiceState::Unknown && subject.cause.place() != Place::Credentials {
-                return Some(bare_claim);
-            }
-
-            Some(Claim {
-                state: if incident.needs_operator { RepairState::GivenUp } else { RepairState::InHand },
-                severity: Some(incident.severity),
-                evidence: incident.evidence.clone(),
-                instruction: incident.instruction.clone(),
-                condition: incident.facts.condition.clone(),
-                ..bare_claim
-            })
-        };
-        verdict
-            .incidents
-            .iter()
-            .filter(|incident| incident.severity > Severity::Info)
-            .filter_map(claim)
-            .collect()
     }
 
     /// One claim for each incident that a running daemon has reported in its check-ins at the nodes.

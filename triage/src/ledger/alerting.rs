@@ -5,10 +5,10 @@
 use super::entry::Entry;
 use super::identity::{Likeness, Subject};
 use super::life::{self, Life, Signal};
-use super::{Incident, Ledger, Role};
-use crate::detectors::finding::{Finding, Severity};
-use crate::diagnosis::cause::Property;
+use super::{Assessment, Ledger, Role};
 use crate::evidence::cluster_view::ClusterView;
+use crate::fault::cause::Property;
+use crate::fault::finding::{Finding, Severity};
 use api::page::Escalation;
 use jiff::Timestamp;
 
@@ -35,7 +35,7 @@ pub(super) struct Readings<'a> {
     pub(super) detected: &'a [Finding],
     /// The indexes of the entries that were added to the round's findings from memory.
     pub(super) remembered: &'a [usize],
-    pub(super) incidents: &'a [Incident],
+    pub(super) incidents: &'a [Assessment],
     /// For each incident, the index of its entry.
     pub(super) entry_indexes: &'a [usize],
 }
@@ -103,7 +103,7 @@ impl Ledger {
                 entry.life.observe(Signal::Present, at);
             }
             entry.life.observe(signal, at);
-            entry.life.ask(shown, incident.is_some_and(Incident::needs_person), pending, at);
+            entry.life.ask(shown, incident.is_some_and(Assessment::needs_person), pending, at);
 
             if !is_open {
                 let is_repaired = entry.end.is_some_and(|end| end.is_repaired);
@@ -153,7 +153,7 @@ impl Ledger {
         let critical =
             Vec::from_iter(shown.filter(|(incident, _)| incident.finding.severity == Severity::Critical));
 
-        let has_fired = |(incident, index): &(&Incident, &usize)| {
+        let has_fired = |(incident, index): &(&Assessment, &usize)| {
             let told = self.entries[**index].life.escalations();
             incident.needs_operator && !life::is_news(&life::escalation_of(&incident.finding), told)
         };

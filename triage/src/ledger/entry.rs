@@ -6,18 +6,18 @@
 //! A round *shows* an incident if the incident is in that round's result. A *fact* is a finding of severity `Info`. A
 //! cause's *place* is the part of the system that it is in, such as the disk or the network.
 
-use super::Incident;
+use super::Assessment;
 use super::flicker::{self, Flicker};
 use super::identity::{End, FLICKER, Subject};
 use super::life::Life;
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::{FaultKind, Finding, Severity};
-use crate::diagnosis::cause::{Cause, Property};
 use crate::diagnosis::start_errors::StartError;
 use crate::diagnosis::stops_service;
 use crate::evidence::cluster_view::{ClusterView, Hearing, NodeView};
 use crate::evidence::report::{ScrapeFailure, seconds_between};
-use crate::protection::deadlines;
+use crate::evidence::safeguards::deadlines;
+use crate::fault::cause::{Cause, Property};
+use crate::fault::detail::Detail;
+use crate::fault::finding::{FaultKind, Finding, Severity};
 use api::page::Escalation;
 use jiff::Timestamp;
 
@@ -117,7 +117,7 @@ impl Entry {
     /// The caller must already have counted this round in `absent_rounds`.
     pub(super) fn show(
         &mut self,
-        incident: &mut Incident,
+        incident: &mut Assessment,
         is_detected: bool,
         max_gap_rounds: u32,
         at: Timestamp,

@@ -7,13 +7,13 @@
 //! Invariant: this only keeps an incident open, raises its severity or asks for an operator. A fault that comes once
 //! is not affected.
 
-use super::Incident;
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::{FaultKind, Finding, Severity};
-use crate::diagnosis::cause::{Cause, Place};
+use super::Assessment;
 use crate::evidence::cluster_view::{ClusterView, LASTING_OUTAGE, NodeState};
 use crate::evidence::episode::Episode;
 use crate::evidence::report::Span;
+use crate::fault::cause::{Cause, Place};
+use crate::fault::detail::Detail;
+use crate::fault::finding::{FaultKind, Finding, Severity};
 use jiff::{SignedDuration, Timestamp};
 
 /// A fault that has come and gone for this long needs an operator, as a steady one does that is only contained.
@@ -148,7 +148,7 @@ impl UnexplainedOutages {
     }
 
     /// Starts from zero if this round's outage has a cause. A member that is down is one, even before its crash is confirmed.
-    pub(super) fn forget_if_explained(&mut self, view: &ClusterView, incidents: &[Incident]) {
+    pub(super) fn forget_if_explained(&mut self, view: &ClusterView, incidents: &[Assessment]) {
         let has_cause = incidents
             .iter()
             .any(|incident| incident.stops_service && incident.finding.cause != Cause::Unknown);

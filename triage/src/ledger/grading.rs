@@ -11,14 +11,13 @@ use super::accounts::{self, Claim, RepairState, Source};
 use super::entry::Entry;
 use super::flicker::Flicker;
 use super::identity::Subject;
-use super::{Incident, IncidentFacts, Role};
-use crate::account::{self, RepairProgress, Situation};
-use crate::detectors::finding::{Finding, Severity};
-use crate::diagnosis::cause::Cause::{self, *};
-use crate::diagnosis::cause::{Place, Property};
-use crate::diagnosis::{self, Explained, instruction};
+use super::{Assessment, IncidentFacts, Role};
+use crate::diagnosis::{self, Explained};
 use crate::evidence::cluster_view::{ClusterView, ServiceState};
 use crate::evidence::report::seconds_between;
+use crate::fault::cause::Cause::{self, *};
+use crate::fault::cause::{Place, Property};
+use crate::fault::finding::{Finding, Severity};
 use api::repair::{Blocker, Repair};
 
 /// How long after the first sign a running daemon may take to pick an incident up.
@@ -84,8 +83,8 @@ impl<'a> Grader<'a> {
         }
     }
 
-    /// Builds the incident for a cause and its symptoms. The ledger assigns the id later.
-    pub(super) fn grade(self, (mut finding, symptoms): Explained) -> Incident {
+    /// Assesses the incident for a cause and its symptoms. The ledger assigns the id later.
+    pub(super) fn grade(self, (mut finding, symptoms): Explained) -> Assessment {
         let view = self.view;
         let flickering = self.flickering_entry(&finding);
         let flicker = flickering.and_then(|entry| entry.active_flicker(view));
@@ -116,43 +115,19 @@ impl<'a> Grader<'a> {
         let is_for_operators = finding.severity > Severity::Info && finding.project().is_none();
         let needs_operator = is_for_operators && (is_beyond_daemons || is_overdue || !is_in_hand);
 
-        let quotable_repairs = self.quotable_repairs(&finding);
-        let mut account = account::of(&Situation {
-            finding: &finding,
-            view,
+        Assessment {
+            id: None,
+            symptoms,
             role: self.role,
             stops_service,
             needs_operator,
             is_beyond_daemons,
-            repairs: &quotable_repairs,
-        });
-
-        // A daemon reports only on the present spell, so it would seem not to have tried yet.
-        let are_daemons_at_work = !view.live_daemons().is_empty() && view.repair_pause.is_none();
-        if is_overdue
-            && are_daemons_at_work
-            && !is_beyond_daemons
-            && repair.is_none_or(|repair| repair.in_hand)
-        {
-            account.repair.state = RepairProgress::Failed;
-            account.repair.text = "The fault keeps returning, and automatic repair has not ended it".into();
-        }
-
-        Incident {
-            id: None,
-            summary: diagnosis::summary(&finding, view),
-            symptoms,
-            impact: account.impact.clone(),
-            stops_service,
-            instruction: account.next_step.text.clone(),
-            command: account.next_step.command.as_ref().map(|command| command.line.clone()),
-            account,
-            needs_operator,
+            is_overdue,
             waited_ms: 0,
             escalations: Vec::new(),
             is_detected: true,
-            repair: repair.map(|repair| repair.explanation.to_string()),
             facts,
+            quotable_repairs: self.quotable_repairs(&finding).into_iter().cloned().collect(),
             finding,
         }
     }
@@ -219,7 +194,7 @@ impl<'a> Grader<'a> {
             // The nodes give an instruction if the cluster needs the vote of the node that has lost its log. If all
             // voters already run, a daemon has no other voter to start in order to get that vote.
             DataRemoved | LogDamaged => {
-                instruction::lost_log_instruction(finding, self.view).is_some()
+                diagnosis::advice_on_lost_log(finding, self.view).is_some()
                     && quorum.reporting.len() == quorum.voters.len()
             }
             // A daemon can try a transfer of leadership.

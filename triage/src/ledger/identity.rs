@@ -7,10 +7,10 @@
 //! which is the part of the system that the fault is in, such as the disk or the network. A cause is *vague* if it may
 //! turn out to be another cause. For example, a node that seems hung may turn out to have a stalled disk.
 
-use crate::detectors::finding::FaultKind::{self, NetworkPartition, ProcessCrash};
-use crate::detectors::finding::{Finding, overlap};
-use crate::diagnosis::cause::{Cause, Place, Property};
 use crate::evidence::episode::RELAPSE;
+use crate::fault::cause::{Cause, Place, Property};
+use crate::fault::finding::FaultKind::{self, NetworkPartition, ProcessCrash};
+use crate::fault::finding::{Finding, overlap};
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

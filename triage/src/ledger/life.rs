@@ -12,8 +12,8 @@
 //! Invariant: an incident only escalates. No escalation is changed or withdrawn before the incident closes, because
 //! receivers take that for an all-clear.
 
-use crate::detectors::finding::{Finding, Severity};
 use crate::evidence::episode::{Episode, RELAPSE};
+use crate::fault::finding::{Finding, Severity};
 use api::page::Escalation;
 use jiff::{SignedDuration, Timestamp};
 

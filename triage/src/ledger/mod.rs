@@ -15,7 +15,7 @@
 //!   because of a claim.
 //!
 //! Invariant: a remembered or adopted incident is never evidence for a repair step. A daemon makes its plans from
-//! [`diagnose_on_host`], which has no memory.
+//! [`crate::diagnose_on_host`], which has no memory.
 
 mod accounts;
 mod alerting;
@@ -30,14 +30,14 @@ mod tests;
 pub use accounts::{Accounts, Claim, RepairState, Source, Stored};
 pub use alerting::Unclosed;
 
-use crate::account::Account;
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::{Finding, Severity};
-use crate::diagnosis::cause::{Cause, Property};
-use crate::diagnosis::host_facts::{self, HostFact};
+use crate::diagnosis::host_facts;
 use crate::diagnosis::{last_words, pods};
 use crate::evidence::cluster_view::ClusterView;
+use crate::evidence::host_facts::HostFact;
 use crate::evidence::report::seconds_between;
+use crate::fault::cause::{Cause, Property};
+use crate::fault::detail::Detail;
+use crate::fault::finding::{Finding, Severity};
 use alerting::Readings;
 use api::page::Escalation;
 use api::repair::{Repair, Watchdog};
@@ -60,46 +60,37 @@ const ADOPTION_SECONDS: f64 = 5.0;
 /// The number of entries above which absent ones are dropped. Entries that the last round showed are always kept.
 const MAX_ENTRIES: usize = 256;
 
-/// One cause, with what follows from it and what to do.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Incident {
+/// What the ledger has decided about one incident in one round. [`crate::account`] puts it into words.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Assessment {
     /// The incident's id. `None` for a fact, and for an incident that only a command has seen.
     pub id: Option<String>,
     /// The finding that is the cause.
-    #[serde(flatten)]
     pub finding: Finding,
-    /// The cause and its nodes, in a few words.
-    pub summary: String,
-    /// The other findings that follow from the cause.
+    /// The evidence of the other findings that follow from the cause.
     pub symptoms: Vec<String>,
-    /// What the incident means for clients.
-    pub impact: String,
+    /// The program that has assessed the incident.
+    pub role: Role,
     /// Whether this incident is the reason why no task is accepted.
     pub stops_service: bool,
-    /// What an operator should do, including the command.
-    pub instruction: String,
-    /// The command to run once the manual part of the instruction is done.
-    pub command: Option<String>,
     /// Whether an operator must act, because no recovery daemon will end the incident.
     pub needs_operator: bool,
+    /// Whether only an operator can end the incident, whatever the recovery daemons say.
+    pub is_beyond_daemons: bool,
+    /// Whether the fault has come and gone for too long, although the daemons may be at work on each appearance.
+    pub is_overdue: bool,
     /// For how long the incident has needed a person.
-    #[serde(skip)]
     pub waited_ms: u64,
     /// What people are to be told of the incident. Empty while it is pending.
-    #[serde(skip)]
     pub escalations: Vec<Escalation>,
     /// Whether this round's detectors have found the incident. If not, it is remembered or adopted.
-    #[serde(skip)]
     pub is_detected: bool,
-    /// What a recovery daemon does about the incident, or why it does nothing.
-    pub repair: Option<String>,
     pub facts: IncidentFacts,
-    /// The incident's description for people, which is unrelated to [`Accounts`]. `impact`, `instruction` and `command`
-    /// repeat parts of it for programs of earlier releases.
-    pub account: Account,
+    /// The daemons' reports on their repairs that the incident's description may quote.
+    pub quotable_repairs: Vec<Repair>,
 }
 
-impl Incident {
+impl Assessment {
     /// Whether somebody must be told. A red project is for its developers, and so needs no operator.
     pub fn needs_person(&self) -> bool {
         self.needs_operator || self.finding.project().is_some()
@@ -134,7 +125,7 @@ pub enum Role {
 #[derive(Debug, Clone, Default)]
 pub struct Update {
     /// The incidents to show, the gravest first. One cause on several nodes is one incident.
-    pub incidents: Vec<Incident>,
+    pub incidents: Vec<Assessment>,
     /// The ids of the incidents that ended in this round.
     pub closed: Vec<String>,
     /// The ids of the incidents that had ended, and are back.
@@ -366,7 +357,7 @@ impl Ledger {
     /// Continues or opens an entry for each incident, and returns the entries' indexes.
     fn record_shown(
         &mut self,
-        incidents: &mut [Incident],
+        incidents: &mut [Assessment],
         detected: &[Finding],
         claims: &[Claim],
         at: Timestamp,
@@ -588,22 +579,20 @@ fn adopted_finding(claim: &Claim, since: Timestamp) -> Finding {
     }
 }
 
-/// Returns the incidents that a single round shows. They are sorted so that each cause comes before its possible effects.
-/// A node that needs its own repair has its own incident.
-pub fn diagnose(view: &ClusterView, findings: Vec<Finding>) -> Vec<Incident> {
+/// Assesses a single round, without any memory. The result has each cause before its possible effects, and a node that
+/// needs its own repair has its own incident.
+///
+/// A daemon that makes its plans from the result passes what it has found out about the processes on its host.
+pub(crate) fn assess_round(
+    view: &ClusterView,
+    findings: Vec<Finding>,
+    facts_for_plans: Option<&[HostFact]>,
+) -> Vec<Assessment> {
     let claims = Claim::of_check_ins(view);
+    let is_for_plan = facts_for_plans.is_some();
     let grader =
-        Grader { role: Role::Daemon, view, claims: &claims, entries: &[], detected: &[], is_for_plan: false };
-    assess(grader, findings, &[], Property::Joined)
-}
-
-/// Returns the incidents from which a daemon makes its plans. Unlike [`diagnose`], it also uses what the daemon has
-/// found out about the processes on its host.
-pub fn diagnose_on_host(view: &ClusterView, findings: Vec<Finding>, facts: &[HostFact]) -> Vec<Incident> {
-    let claims = Claim::of_check_ins(view);
-    let grader =
-        Grader { role: Role::Daemon, view, claims: &claims, entries: &[], detected: &[], is_for_plan: true };
-    assess(grader, findings, facts, Property::Joined)
+        Grader { role: Role::Daemon, view, claims: &claims, entries: &[], detected: &[], is_for_plan };
+    assess(grader, findings, facts_for_plans.unwrap_or_default(), Property::Joined)
 }
 
 /// Refines each finding with what its host knows, folds symptoms into their causes, and grades each cause.
@@ -616,7 +605,7 @@ fn assess(
     mut findings: Vec<Finding>,
     facts: &[HostFact],
     joining_property: Property,
-) -> Vec<Incident> {
+) -> Vec<Assessment> {
     for finding in &mut findings {
         host_facts::refine(finding, grader.view, facts);
         // People are shown a failing disk in place of the exit that it caused. A daemon still plans for the exit.

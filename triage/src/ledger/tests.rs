@@ -2,12 +2,12 @@ mod alerting;
 mod start_errors;
 
 use super::*;
-use crate::ScrapeFailure;
-use crate::diagnosis::cause::Cause::*;
-use crate::diagnosis::cause::Property;
-use crate::diagnosis::host_facts::Process;
+use crate::evidence::host_facts::Process;
+use crate::fault::cause::Cause::*;
+use crate::fault::cause::Property;
 use crate::fixture::reports::after;
 use crate::fixture::{Answers, Scene};
+use crate::{Incident, ScrapeFailure, diagnose};
 use api::service::{CheckIn, DaemonContact, IncidentNote};
 
 /// A ledger that is given its findings, one round a second.
@@ -17,12 +17,19 @@ struct Book {
     accounts: Accounts,
 }
 
+/// An [`Update`] whose incidents have their texts.
+struct Shown {
+    incidents: Vec<Incident>,
+    closed: Vec<String>,
+    reopened: Vec<String>,
+}
+
 impl Book {
     fn new(role: Role) -> Book {
         Book { ledger: Ledger::new(role, 2), view: view(|_| {}), accounts: Accounts::default() }
     }
 
-    fn rounds(&mut self, count: usize, found: &[(Cause, &str)]) -> Update {
+    fn rounds(&mut self, count: usize, found: &[(Cause, &str)]) -> Shown {
         let mut update = Update::default();
         for _ in 0..count {
             self.view.at += jiff::SignedDuration::from_secs(1);
@@ -32,7 +39,8 @@ impl Book {
             update =
                 self.ledger.update(&self.view, &Vec::from_iter(found.iter().map(finding)), &self.accounts);
         }
-        update
+        let Update { incidents, closed, reopened } = update;
+        Shown { incidents: Incident::describe_all(incidents, &self.view), closed, reopened }
     }
 
     fn one(&mut self, cause: Cause) -> Incident {

@@ -2,9 +2,9 @@
 //! and checks what the operator is told.
 
 use super::*;
-use crate::diagnosis::cause::Cause::*;
 use crate::evidence::cluster_view::ServiceState;
 use crate::evidence::report::{Probe, ScrapeFailure};
+use crate::fault::cause::Cause::*;
 use crate::fixture::{Answers, reports};
 use crate::verdict::Verdict;
 use api::cluster::Role;
@@ -590,7 +590,7 @@ fn nodes_that_are_stopped_in_maintenance_are_no_outage_for_an_hour() {
 
 #[test]
 fn an_unannounced_end_of_all_nodes_in_maintenance_is_an_outage_soon_or_once_their_hosts_show_crashes() {
-    use crate::diagnosis::host_facts::{HostFact, Process};
+    use crate::evidence::host_facts::{HostFact, Process};
     let ended = |answers: &mut Answers| (1..=3).for_each(|n| _ = answers.kill(n));
     let gone =
         |n| HostFact { node: reports::name(n), process: Process::Gone, evidence: None, is_confirmed: true };

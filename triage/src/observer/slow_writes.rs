@@ -1,8 +1,8 @@
 //! Writes that miss the latency objective: what the operator is told, and which nodes are named.
 
 use super::*;
-use crate::detectors::finding::Severity;
-use crate::diagnosis::cause::Cause::*;
+use crate::fault::cause::Cause::*;
+use crate::fault::finding::Severity;
 use crate::fixture::{Answers, reports};
 use api::performance::Latency;
 

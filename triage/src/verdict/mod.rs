@@ -1,14 +1,15 @@
 //! PURE. The one verdict that pages and commands show: the headline, the incidents and the next step.
 
 pub mod dashboard;
+pub mod released;
 pub mod runbook;
 
-use crate::account::{Account, NextStep, Repair, RepairProgress};
-use crate::detectors::finding::{Finding, Severity};
-use crate::diagnosis::cause::{Cause, Place};
+use crate::account::{Account, Incident, NextStep, Repair, RepairProgress};
 use crate::evidence::cluster_view::{ClusterView, ServiceHealth, ServiceState};
-use crate::ledger::{Claim, Incident, IncidentFacts};
-use crate::observer::Round;
+use crate::fault::cause::{Cause, Place};
+use crate::fault::finding::{Finding, Severity};
+use crate::ledger::identity::Subject;
+use crate::ledger::{Claim, IncidentFacts, RepairState, Source};
 use crate::protection::Protection;
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +64,7 @@ impl MonitorAnswer {
     /// Whether the monitor sees no node, and does not know that credentials are at fault. Its word on an outage counts for
     /// nothing, because a firewall that rejects its connections looks like nodes that have crashed.
     pub fn is_blind(&self) -> bool {
-        let claims = Claim::of_monitor(&self.verdict);
+        let claims = self.verdict.claims();
         self.sees_no_cluster()
             && claims.iter().all(|claim| claim.subject().cause.place() != Place::Credentials)
     }
@@ -137,11 +138,6 @@ impl IncidentSummary {
 }
 
 impl Verdict {
-    /// The verdict on a round.
-    pub fn of(round: &Round) -> Verdict {
-        Verdict::new(&round.view, &round.incidents)
-    }
-
     /// The verdict on these incidents, which have the gravest first.
     pub fn new(view: &ClusterView, incidents: &[Incident]) -> Self {
         let summarize = |incident: &Incident| {
@@ -174,6 +170,35 @@ impl Verdict {
             protection: Some(Protection::new(view, incidents)),
             paused: why_paused.map(|why| format!("Automatic repair is paused: {why}")),
         }
+    }
+
+    /// One claim for each incident in the monitor's verdict that is graver than `Info`.
+    ///
+    /// If the monitor does not know whether the cluster serves, its claims are bare. Claims about credentials are the
+    /// exception, and are always complete.
+    pub fn claims(&self) -> Vec<Claim> {
+        let claim = |incident: &IncidentSummary| {
+            let subject =
+                Subject { project: incident.project(), ..Subject::parse(&incident.cause, &incident.nodes)? };
+            let bare_claim = Claim::identifying(Source::Monitor, incident.id.as_ref(), subject);
+            if self.service.state == ServiceState::Unknown && subject.cause.place() != Place::Credentials {
+                return Some(bare_claim);
+            }
+
+            Some(Claim {
+                state: if incident.needs_operator { RepairState::GivenUp } else { RepairState::InHand },
+                severity: Some(incident.severity),
+                evidence: incident.evidence.clone(),
+                instruction: incident.instruction.clone(),
+                condition: incident.facts.condition.clone(),
+                ..bare_claim
+            })
+        };
+        self.incidents
+            .iter()
+            .filter(|incident| incident.severity > Severity::Info)
+            .filter_map(claim)
+            .collect()
     }
 
     /// Whether an operator is needed: the state of the service is unknown, or service or work has stopped without an

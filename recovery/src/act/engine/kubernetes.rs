@@ -80,7 +80,7 @@ impl Pod {
 
     fn report(&self, pod: Option<&PodObject>) -> EngineReport {
         let facts = self.facts(pod);
-        let why = triage::diagnosis::pods::describe(&facts);
+        let why = triage::evidence::pods::describe(&facts);
         match facts.state {
             PodState::Running => EngineReport::Running { pid: None },
             PodState::Exited => {

@@ -16,7 +16,8 @@ use api::last_words::{BrokenProgram, DiskFault, DiskState, Exit, LastWords};
 use program::condition::Reason;
 use program::stop_mark::{self, StopMark};
 use std::time::Duration;
-use triage::diagnosis::last_words::{describe_exit, describe_program};
+use triage::diagnosis::last_words::describe_program;
+use triage::evidence::exits::describe_exit;
 
 /// How long the result of a test write to the disk stays valid.
 const DISK_MAX_AGE: Duration = Duration::from_secs(1);

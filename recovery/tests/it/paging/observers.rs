@@ -21,7 +21,7 @@ use triage::ledger::identity::End;
 use triage::ledger::life::severity_of;
 use triage::ledger::{Accounts, Ledger, REMEMBERED_SECONDS, Role, Stored, Unclosed};
 use triage::verdict::Verdict;
-use triage::{ClusterView, Finding};
+use triage::{ClusterView, Finding, Incident};
 
 const WEBHOOK: &str = "chat";
 const RENEWAL_SECONDS: u64 = 60;
@@ -167,7 +167,7 @@ impl Monitor {
             }
         }
 
-        self.verdict = Some(Verdict::new(view, &update.incidents));
+        self.verdict = Some(Verdict::new(view, &Incident::describe_all(update.incidents, view)));
         unclosed
     }
 

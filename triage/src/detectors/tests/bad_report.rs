@@ -1,8 +1,8 @@
 //! Answers that are no reports.
 
 use super::kinds;
-use crate::detectors::finding::{FaultKind, Severity};
 use crate::evidence::report::ScrapeFailure;
+use crate::fault::finding::{FaultKind, Severity};
 use crate::fixture::{Answers, Scene, only};
 
 #[test]

@@ -1,8 +1,8 @@
 //! What is no fault, and what every finding has.
 
-use crate::detectors::finding::FaultKind;
 use crate::detectors::{Limits, Window, detect_all};
 use crate::evidence::report::ScrapeFailure;
+use crate::fault::finding::FaultKind;
 use crate::fixture::{Scene, only, reports};
 use api::cluster::{HealthStatus, Operation, Role};
 

@@ -1,6 +1,6 @@
 //! Clocks.
 
-use crate::detectors::finding::{FaultKind, Severity};
+use crate::fault::finding::{FaultKind, Severity};
 use crate::fixture::{Answers, Scene, only};
 
 #[test]

@@ -1,7 +1,7 @@
 //! Stalls.
 
 use super::timed_out;
-use crate::detectors::finding::{FaultKind, Severity};
+use crate::fault::finding::{FaultKind, Severity};
 use crate::fixture::{Answers, Scene, only, reports};
 use api::cluster::Operation;
 

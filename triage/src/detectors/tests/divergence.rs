@@ -1,7 +1,7 @@
 //! Damaged and divided logs, states and databases.
 
 use super::kinds;
-use crate::detectors::finding::{FaultKind, Severity};
+use crate::fault::finding::{FaultKind, Severity};
 use crate::fixture::{Answers, Scene, only, reports};
 use api::cluster::CheckpointRecord;
 

@@ -1,6 +1,6 @@
 //! A voter that is not expected back.
 
-use crate::detectors::finding::{FaultKind, Severity};
+use crate::fault::finding::{FaultKind, Severity};
 use crate::fixture::{Answers, Scene, only};
 use crate::{Cause, Finding};
 use api::cluster::{Goodbye, NOT_CONFIGURED};

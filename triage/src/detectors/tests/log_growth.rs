@@ -1,6 +1,6 @@
 //! A log that grows by itself.
 
-use crate::detectors::finding::FaultKind;
+use crate::fault::finding::FaultKind;
 use crate::fixture::{Answers, Scene, only};
 
 /// The cluster grows by 200 entries a second, and answers the monitor.

@@ -1,8 +1,8 @@
 //! Partitions.
 
 use super::{kinds, timed_out};
-use crate::detectors::finding::{FaultKind, Finding, Severity};
 use crate::evidence::report::ScrapeFailure;
+use crate::fault::finding::{FaultKind, Finding, Severity};
 use crate::fixture::{Answers, Scene, only};
 
 #[test]

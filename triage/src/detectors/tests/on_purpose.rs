@@ -1,8 +1,8 @@
 //! What is done on purpose is no fault: stops that were announced, leadership that moves on request.
 
 use crate::Cause;
-use crate::detectors::finding::{FaultKind, Finding, Severity};
 use crate::evidence::report::ScrapeFailure;
+use crate::fault::finding::{FaultKind, Finding, Severity};
 use crate::fixture::{Answers, Scene, only, reports};
 use api::cluster::Goodbye;
 

@@ -1,6 +1,6 @@
 //! What the nodes' comparisons with the past become.
 
-use crate::detectors::finding::Severity;
+use crate::fault::finding::Severity;
 use crate::fixture::Scene;
 use crate::{Cause, Incident};
 use serde_json::{Value, json};

@@ -1,8 +1,8 @@
 //! Crashes.
 
 use super::kinds;
-use crate::detectors::finding::{FaultKind, Severity};
 use crate::evidence::report::ScrapeFailure;
+use crate::fault::finding::{FaultKind, Severity};
 use crate::fixture::{Scene, only, reports};
 
 #[test]

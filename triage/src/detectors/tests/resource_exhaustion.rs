@@ -1,7 +1,7 @@
 //! What runs out.
 
 use super::kinds;
-use crate::detectors::finding::{FaultKind, Severity};
+use crate::fault::finding::{FaultKind, Severity};
 use crate::fixture::{Scene, only};
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::past::{incidents, only};
 use crate::detectors::Limits;
-use crate::detectors::finding::Severity::{Critical, Info, Warning};
+use crate::fault::finding::Severity::{Critical, Info, Warning};
 use crate::fixture::{Answers, Scene, reports};
 use crate::observer::Round;
 use crate::verdict::Verdict;

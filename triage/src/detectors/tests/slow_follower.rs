@@ -1,7 +1,7 @@
 //! Who stays behind.
 
 use super::kinds;
-use crate::detectors::finding::FaultKind;
+use crate::fault::finding::FaultKind;
 use crate::fixture::{Answers, Scene, only};
 use api::cluster::Role;
 

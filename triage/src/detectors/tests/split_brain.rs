@@ -1,6 +1,6 @@
 //! Two leaders, two clusters, two processes.
 
-use crate::detectors::finding::FaultKind;
+use crate::fault::finding::FaultKind;
 use crate::fixture::{Answers, Scene, only};
 use api::change::{Change, ChangeKind, ReportedChange};
 use api::cluster::Role;
@@ -143,7 +143,7 @@ fn nodes_that_lost_their_data_are_not_taken_for_a_first_start() {
     let found = only(&findings, FaultKind::SplitBrain);
     assert_eq!(found.title(), "cluster replaced");
     assert_eq!(found.evidence, [format!("cluster replaced: {lost} is gone, new is empty")]);
-    assert_eq!(found.severity, crate::detectors::finding::Severity::Critical);
+    assert_eq!(found.severity, crate::fault::finding::Severity::Critical);
     // That it is used does not make up for what was lost.
     let (_, findings) = scene.rounds(300, |a| belong_to(a, "new", 7));
     assert!(only(&findings, FaultKind::SplitBrain).evidence[0].ends_with("new holds 7 tasks"));

@@ -2,8 +2,8 @@
 
 use super::timed_out;
 use crate::Cause;
-use crate::detectors::detail::Detail;
 use crate::evidence::cluster_view::Standing;
+use crate::fault::detail::Detail;
 use crate::fixture::{Answers, Scene};
 use api::start::StartStage;
 

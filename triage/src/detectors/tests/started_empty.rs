@@ -1,6 +1,6 @@
 //! A member that comes back without its data.
 
-use crate::detectors::finding::Severity;
+use crate::fault::finding::Severity;
 use crate::fixture::{Answers, Scene};
 use crate::{Cause, Finding};
 use api::service::Reason;

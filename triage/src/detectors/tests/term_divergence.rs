@@ -1,8 +1,8 @@
 //! Elections and terms.
 
 use super::kinds;
-use crate::detectors::finding::FaultKind;
-use crate::detectors::finding::Severity;
+use crate::fault::finding::FaultKind;
+use crate::fault::finding::Severity;
 use crate::fixture::{Answers, Scene, only};
 use api::cluster::Role;
 

@@ -1,7 +1,7 @@
 //! Tasks that no worker can run.
 
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::{FaultKind, Severity};
+use crate::fault::detail::Detail;
+use crate::fault::finding::{FaultKind, Severity};
 use crate::fixture::{Answers, Scene, only};
 use api::cluster::Unplaceable;
 use api::task::TaskState;

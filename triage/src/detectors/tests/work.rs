@@ -1,6 +1,6 @@
 //! What the leader's account of its work becomes.
 
-use crate::detectors::finding::Severity::{self, Critical, Info, Warning};
+use crate::fault::finding::Severity::{self, Critical, Info, Warning};
 use crate::fixture::Scene;
 use api::cluster::Unplaceable;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! A worker that can't run what others can.
 
-use crate::detectors::finding::FaultKind;
+use crate::fault::finding::FaultKind;
 use crate::fixture::{Scene, only};
 use serde_json::json;
 

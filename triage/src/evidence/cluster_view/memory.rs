@@ -82,7 +82,7 @@ pub struct Memory {
     #[serde(skip)]
     pub(super) progress: super::progress::WorkProgress,
     #[serde(skip)]
-    pub(super) omissions: crate::protection::omissions::Omissions,
+    pub(super) omissions: crate::evidence::safeguards::omissions::Omissions,
     #[serde(skip)]
     pub(super) empty_starts: super::empty_starts::EmptyStarts,
     #[serde(skip)]

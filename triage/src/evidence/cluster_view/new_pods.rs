@@ -11,8 +11,8 @@
 
 use super::absence::HEARD_MS;
 use super::{ClusterView, Hearing, Link, Memory, NodeView};
-use crate::detectors::detail::Detail;
 use crate::evidence::report::seconds_between;
+use crate::fault::detail::Detail;
 use crate::{Cause, Finding};
 use api::report::LinkFault;
 use jiff::{SignedDuration, Timestamp};

@@ -10,7 +10,7 @@
 //! - A stop never counts as planned if the node's host shows a crash.
 
 use super::{ClusterView, Memory, NodeView, ServiceState, Standing};
-use crate::diagnosis::host_facts::{HostFact, Process};
+use crate::evidence::host_facts::{HostFact, Process};
 use crate::evidence::report::{ScrapeFailure, seconds_between};
 use api::probe::Phase;
 use jiff::Timestamp;

@@ -15,11 +15,11 @@
 
 use super::memory::is_starting;
 use super::{ClusterView, Memory, NodeState, NodeView, probes, reporting};
-use crate::detectors::detail::Detail;
-use crate::detectors::finding::{Finding, Severity};
-use crate::diagnosis::cause::Property;
 use crate::evidence::episode::Episode;
 use crate::evidence::report::{seconds_between, shorten};
+use crate::fault::cause::Property;
+use crate::fault::detail::Detail;
+use crate::fault::finding::{Finding, Severity};
 use api::cluster::{HealthStatus, Report, Role};
 use api::performance::Latency;
 use api::service::{Obstacle, Reason, Service};

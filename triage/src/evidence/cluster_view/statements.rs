@@ -1,9 +1,7 @@
 //! PURE. The conditions that the programs report about themselves. A *statement* lists the conditions of one program.
 
-use super::{ClusterView, Link, NodeView};
-use crate::Cause;
+use super::{ClusterView, NodeView};
 use api::condition::{Program, Statement};
-use api::report::LinkFault;
 use program::condition::Reason;
 
 impl ClusterView {
@@ -57,19 +55,5 @@ impl NodeView {
         of_this_node
             .flat_map(|statement| &statement.conditions)
             .any(|condition| condition.reason == Reason::SecretDiffers.as_str() && condition.subject == peer)
-    }
-}
-
-impl Link {
-    /// The cause that the node gives for this link's failure.
-    pub(crate) fn cause(&self) -> Option<Cause> {
-        if self.secret_differs {
-            return Some(Cause::SecretDiffers);
-        }
-        match self.fault.as_ref()? {
-            LinkFault::SecretDiffers => Some(Cause::SecretDiffers),
-            LinkFault::NameUnresolved => Some(Cause::Names),
-            _ => None,
-        }
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
-use crate::detectors::finding::FaultKind;
 use crate::evidence::report::ScrapeFailure;
+use crate::fault::finding::FaultKind;
 use crate::fixture::{Answers, Scene, address, reports};
 use api::cluster::HealthStatus;
 

@@ -143,7 +143,7 @@ fn without_watchdog(text: &str) -> String {
 }
 
 /// Parses the warning that systemd's watchdog will kill a hung node, if the text has one.
-pub(super) fn watchdog(text: &str, now: Timestamp) -> Option<Watchdog> {
+pub(crate) fn watchdog(text: &str, now: Timestamp) -> Option<Watchdog> {
     let (_, middle, _) = split_at_watchdog(text)?;
     let (node, rest) = middle.rsplit_once(" once it has hung for ")?;
     let (limit_seconds, time) = rest.split_once(" s, by ")?;

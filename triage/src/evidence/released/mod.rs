@@ -17,10 +17,11 @@ mod tests;
 mod titles;
 
 pub use daemon::{explanation, plan};
-pub use monitor::{is_repaired, leader_change, missing_history, service_state, verdict};
+pub use monitor::{is_repaired, leader_change, missing_history, service_state};
 pub use node::{admin_answer, log_line, report, still_running};
 pub use titles::{cause_titled, resembled_cause};
 
 pub(super) use daemon::daemon_facts;
+pub(crate) use daemon::watchdog;
 pub(super) use node::node_facts;
 pub(crate) use node::token_refusal;

@@ -7,6 +7,7 @@ use crate::evidence::events::EventKind;
 use crate::fixture::Answers;
 use crate::fixture::reports::{self, after, epoch};
 use crate::verdict::Verdict;
+use crate::verdict::released::verdict;
 use crate::{Cause, Observer};
 use api::access::TokenRefusal;
 use api::cluster::Unplaceable;

@@ -1,7 +1,7 @@
 //! One bad file on every host.
 
 use super::*;
-use crate::detectors::finding::StatedCondition;
+use crate::fault::finding::StatedCondition;
 use api::last_words::{Exit, LastWords};
 
 const TYPO: &str = "config: `max_memory_mb`: invalid type: string \"2G\", expected u64";
@@ -44,7 +44,7 @@ fn crash_loop(node: &str, error: &str) -> Finding {
 }
 
 /// The incidents that are more than notes, some seconds later.
-fn shown(book: &mut Book, seconds: i64, found: &[Finding]) -> Vec<Incident> {
+fn shown(book: &mut Book, seconds: i64, found: &[Finding]) -> Vec<Assessment> {
     book.view.at += jiff::SignedDuration::from_secs(seconds);
     let mut incidents = book.ledger.update(&book.view, found, &book.accounts).incidents;
     incidents.retain(|incident| incident.finding.severity > Severity::Info);

@@ -4,7 +4,7 @@
 //! A must come before B in the table; the compiler checks that. The order means nothing else.
 //! A cause with [`Property::HasSteps`] gets the steps of its kind, unless the daemon's `repair_steps.rs` lists an exception.
 
-use crate::detectors::finding::FaultKind;
+use crate::fault::finding::FaultKind;
 use Cause::*;
 use serde::{Deserialize, Serialize};
 
@@ -1106,6 +1106,11 @@ impl Cause {
             || matches!(self.kind(), FaultKind::ProcessCrash | FaultKind::SplitBrain | FaultKind::BadReport)
             || matches!(self, NotMember | ForgottenVoter);
         !ends_for_good
+    }
+
+    /// Whether the cause concerns a future failure, and so says nothing of a node's present health.
+    pub fn is_about_protection(self) -> bool {
+        matches!(self, RestartAtRisk | AlertingAtRisk | RestoreAtRisk | Expiring)
     }
 
     /// Whether `symptom` may follow from this cause on the same node.

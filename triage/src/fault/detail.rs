@@ -4,8 +4,8 @@
 //! choose an instruction, that fact gets a variant here.
 
 use crate::Cause;
-use crate::evidence::report::bytes;
 use api::report::ReachedLimit;
+use program::units::bytes;
 use std::fmt;
 
 /// What is known of a finding beyond its cause and its nodes.
@@ -103,7 +103,7 @@ pub enum Usage {
 }
 
 /// Converts percent to tenths of a percent, so that a [`Usage`] holds only integers and can be `Eq`.
-pub(super) fn permille(percent: f64) -> u32 {
+pub(crate) fn permille(percent: f64) -> u32 {
     (percent * 10.0).round() as u32
 }
 

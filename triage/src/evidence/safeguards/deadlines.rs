@@ -153,7 +153,7 @@ pub(crate) fn has_credential_expired(view: &ClusterView, moment: Timestamp) -> b
 }
 
 /// The check of each disk. Its answer is `No` if the disk will be full within the notice period.
-pub(super) fn disks(site: &Site<'_>) -> Vec<Check> {
+pub(crate) fn disks(site: &Site<'_>) -> Vec<Check> {
     let judge = |check: &Check| {
         let Some(at) = check.at else { return check.clone() };
         let evidence = format!(

@@ -2,9 +2,10 @@
 //!
 //! The detectors make findings. The verdict, the monitor's events and pages, and the recovery daemon read them.
 
-use crate::detectors::detail::Detail;
-use crate::diagnosis::cause::Cause;
+use crate::fault::cause::Cause;
+use crate::fault::detail::Detail;
 use jiff::Timestamp;
+use program::condition::Reason;
 use serde::{Deserialize, Serialize};
 
 /// How much something matters.
@@ -285,6 +286,21 @@ impl Finding {
         }
     }
 
+    /// Whether the finding is a node's report that it refuses a worker or a daemon, which may explain why one is missing.
+    pub fn is_refusal(&self) -> bool {
+        let reason = self.condition_reason().and_then(Reason::parse);
+        matches!(reason, Some(Reason::WorkerRefused | Reason::HandshakeFails | Reason::DaemonRefused))
+    }
+
+    /// Whether the finding only shows that its nodes are absent, given the test for that.
+    pub fn follows_from_absence(&self, is_absent: impl Fn(&str) -> bool) -> bool {
+        let is_symptom = self.cause == Cause::Crashed || Cause::Crashed.explains(self.cause);
+        is_symptom
+            && self.detail != Detail::Pod
+            && !self.nodes.is_empty()
+            && self.nodes.iter().all(|name| is_absent(name))
+    }
+
     /// The project, if the finding is about one whose runs stay red.
     pub fn project(&self) -> Option<&str> {
         let Detail::RedProject(project) = &self.detail else { return None };
@@ -305,7 +321,7 @@ impl Finding {
     /// What is wrong, in words.
     pub fn title(&self) -> String {
         if self.cause == Cause::Condition
-            && let Some(title) = crate::account::title::of_condition(self)
+            && let Some(title) = super::condition_title::of_condition(self)
         {
             return title;
         }

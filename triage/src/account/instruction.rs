@@ -9,15 +9,15 @@
 //! - The text has no number that changes from round to round, because it becomes a metric label and an audit record.
 
 use crate::ScrapeFailure;
-use crate::account::words::with_full_stop;
+use crate::account::command::cluster_option;
 use crate::account::{Command, NextStep, Situation, start};
-use crate::detectors::detail::{Detail, Usage};
-use crate::detectors::finding::{Finding, Severity};
-use crate::diagnosis::cause::Cause::*;
-use crate::diagnosis::command::cluster_option;
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::disk_use::DiskUse;
 use crate::evidence::report::shorten;
+use crate::fault::cause::Cause::*;
+use crate::fault::detail::{Detail, Usage};
+use crate::fault::finding::{Finding, Severity};
+use crate::fault::words::with_full_stop;
 use api::cluster::Role;
 use api::repair::{Blocker, HostCommand, Repair};
 use api::worker::WorkerState;
@@ -257,14 +257,8 @@ fn after_refused_restart(finding: &Finding, view: &ClusterView, repairs: &[&Repa
 
 /// The nodes' own instruction for when the cluster needs the vote of a node that has lost its log. Only the nodes know
 /// which of them may be stopped.
-pub(crate) fn lost_log_instruction(finding: &Finding, view: &ClusterView) -> Option<String> {
-    if !matches!(finding.cause, DataRemoved | LogDamaged) {
-        return None;
-    }
-    finding.nodes.iter().chain(&view.quorum.voters).find_map(|name| {
-        let instruction = view.node(name)?.facts.lost_log_instruction.as_ref()?;
-        Some(shorten(instruction, MAX_QUOTED_CHARS))
-    })
+fn lost_log_instruction(finding: &Finding, view: &ClusterView) -> Option<String> {
+    Some(shorten(crate::diagnosis::advice_on_lost_log(finding, view)?, MAX_QUOTED_CHARS))
 }
 
 /// What a node says to do about its incomplete history, or the warning that the usual repair would discard it.

@@ -17,7 +17,7 @@ const START_DAEMON: &str = "Run a recovery daemon on each voter's host, with tha
     run `sudo systemctl enable --now holdfast-recovery` on each of those hosts.";
 
 /// All checks that don't depend on the time.
-pub(super) fn checks(site: &Site<'_>) -> Vec<Check> {
+pub(crate) fn checks(site: &Site<'_>) -> Vec<Check> {
     if site.voters().next().is_none() {
         return Vec::new();
     }
