@@ -35,7 +35,7 @@ fn each_fault_has_one_id_one_page_for_each_severity_and_one_all_clear() {
     let first_seed = number("HOLDFAST_SEED", 0);
 
     let mut misses = Vec::new();
-    for seed in first_seed..first_seed + number("HOLDFAST_SEEDS", 100) {
+    for seed in first_seed..first_seed + number("HOLDFAST_SEEDS", 200) {
         let script = Script::draw(seed);
         let site = play(&script);
         let found = checks::misses(&script, &site);

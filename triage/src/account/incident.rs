@@ -92,6 +92,10 @@ fn account_of(assessment: &Assessment, view: &ClusterView) -> Account {
         repairs: &Vec::from_iter(&assessment.quotable_repairs),
     });
 
+    if let Some(title) = &assessment.monitors_title {
+        account.title.clone_from(title);
+    }
+
     // A daemon reports only on the present spell, so it would seem not to have tried yet.
     let are_daemons_at_work = !view.live_daemons().is_empty()
         && view.repair_pause.is_none()

@@ -57,13 +57,18 @@ fn bad_workers(view: &ClusterView) -> Option<Wording> {
     })
 }
 
-/// Words a partition as one broken link, if the finding names two nodes and all their links to other nodes work.
+/// Words a partition as one broken link, if the finding names two nodes and there are others that all hear both.
+///
+/// The word of those others is enough, because an observer at one end of the link gets no report from the far end.
 fn single_link(finding: &Finding, view: &ClusterView) -> Option<Wording> {
     let [one, other] = &finding.nodes[..] else { return None };
-    // These links have exactly one end among the two nodes.
-    let mut with_third_nodes =
-        view.links.iter().filter(|link| finding.names(&link.from) != finding.names(&link.to)).peekable();
-    if with_third_nodes.peek().is_none() || !with_third_nodes.all(|link| link.hearing == Hearing::Hears) {
+    let with_third_nodes =
+        || view.links.iter().filter(|link| finding.names(&link.from) != finding.names(&link.to));
+    let mut from_third_nodes = with_third_nodes().filter(|link| finding.names(&link.to)).peekable();
+
+    let are_both_heard =
+        from_third_nodes.peek().is_some() && from_third_nodes.all(|link| link.hearing == Hearing::Hears);
+    if !are_both_heard || with_third_nodes().any(|link| link.hearing == Hearing::Silent) {
         return None;
     }
 

@@ -416,3 +416,19 @@ fn a_message_says_how_much_evidence_it_leaves_out() {
     assert!(Message::of(&account, Severity::Critical).to_string().contains("And 2 more"));
     assert!(!Message::in_full(&account, Severity::Critical).to_string().contains("And 2 more"));
 }
+
+#[test]
+fn one_broken_link_has_the_same_title_from_either_of_its_ends() {
+    for unseen in [None, Some(1), Some(3)] {
+        let (view, findings) = Scene::new(3).calm(2).rounds(8, |answers| {
+            answers.cut(1, 3).cut(3, 1);
+            if let Some(node) = unseen {
+                answers.fail(node, crate::ScrapeFailure::TimedOut { connected: false, waited_ms: 800 });
+            }
+        });
+
+        let titles =
+            Vec::from_iter(diagnose(&view, findings).into_iter().map(|incident| incident.account.title));
+        assert_eq!(titles, ["The network link between node-1 and node-3 is broken"], "{unseen:?}");
+    }
+}

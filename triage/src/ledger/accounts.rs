@@ -87,6 +87,9 @@ pub struct Claim {
     pub instruction: String,
     /// For an incident about conditions, the conditions' `reason`. Set only in the monitor's claims.
     pub condition: Option<String>,
+    /// The incident's title. Set only in the monitor's claims.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
 }
 
 impl Claim {
@@ -103,6 +106,7 @@ impl Claim {
             evidence: Vec::new(),
             instruction: String::new(),
             condition: None,
+            title: None,
         }
     }
 

@@ -127,6 +127,7 @@ impl<'a> Grader<'a> {
             escalations: Vec::new(),
             is_detected: true,
             facts,
+            monitors_title: self.monitors_title(&finding),
             quotable_repairs: self.quotable_repairs(&finding).into_iter().cloned().collect(),
             finding,
         }
@@ -175,6 +176,16 @@ impl<'a> Grader<'a> {
         accounts::monitor_claim_on(self.claims, finding)
             .and_then(|claim| claim.severity)
             .unwrap_or(own_severity)
+    }
+
+    /// The monitor's title, so that a page reads like the record that it links to.
+    fn monitors_title(self, finding: &Finding) -> Option<String> {
+        let claim = accounts::monitor_claim_on(self.claims, finding)?;
+        let is_same = claim.cause == finding.cause
+            && claim.nodes == finding.nodes
+            && claim.condition.as_deref() == finding.condition_reason();
+        // This observer may have learned why the fault has come about before the monitor has.
+        claim.title.clone().filter(|_| is_same && !finding.detail.explains_cause())
     }
 
     /// Whether only an operator can end the incident, whatever the daemons say.

@@ -88,6 +88,8 @@ pub struct Assessment {
     pub facts: IncidentFacts,
     /// The daemons' reports on their repairs that the incident's description may quote.
     pub quotable_repairs: Vec<Repair>,
+    /// The monitor's title for the incident, if it names the same cause and nodes.
+    pub monitors_title: Option<String>,
 }
 
 impl Assessment {

@@ -168,6 +168,16 @@ fn a_daemon_passes_on_what_only_the_monitor_sees_with_the_monitors_severity() {
 }
 
 #[test]
+fn a_daemon_takes_the_monitors_title_only_for_the_same_cause() {
+    let mut book = Book::new(Role::Daemon);
+    let seen = claim(Source::Monitor, "m", Partition, RepairState::GivenUp);
+    book.accounts.claims = vec![Claim { title: Some("The monitor's words".into()), ..seen }];
+
+    assert_eq!(book.one(Partition).account.title, "The monitor's words");
+    assert_eq!(book.one(Crashed).account.title, "node-3 has crashed");
+}
+
+#[test]
 fn a_claim_that_the_observer_can_refute_is_not_adopted() {
     let mut book = Book::new(Role::Monitor);
     book.accounts.claims = vec![claim(daemon(), "d", NoLeader, RepairState::GivenUp)];

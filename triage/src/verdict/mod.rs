@@ -191,6 +191,7 @@ impl Verdict {
                 evidence: incident.evidence.clone(),
                 instruction: incident.instruction.clone(),
                 condition: incident.facts.condition.clone(),
+                title: incident.account.as_ref().map(|account| account.title.clone()),
                 ..bare_claim
             })
         };
