@@ -207,7 +207,7 @@ fn alert(
     all_plans: &[PlanView],
     round: &Round<'_>,
 ) -> Alert {
-    let Unclosed { id, former_ids, finding, escalations, has_ended, .. } = unclosed;
+    let Unclosed { id, former_ids, finding, escalations, has_eased, has_ended, .. } = unclosed;
     let finding = &finding;
     let plans = plans_for_incident(&id, finding, all_plans);
     let main_plan = most_urgent_plan(&plans, round);
@@ -234,7 +234,9 @@ fn alert(
         kind: finding.kind.as_str().to_owned(),
         cause: Some(finding.cause),
         is_explained: finding.detail.explains_cause(),
-        is_remembered: seen_now.is_some_and(|incident| !incident.is_detected),
+        is_remembered: seen_now.is_some_and(|incident| !incident.is_detected)
+            && finding.daemon_instruction.is_none(),
+        has_eased,
         has_ended,
         title: finding.title(),
         nodes: finding.nodes.clone(),

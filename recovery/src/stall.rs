@@ -38,7 +38,9 @@ pub async fn watch(shared: Arc<Shared>, clock: Clock, interval: Duration, releas
             limit.as_secs()
         );
         let alert = published.halt.update(Some(format!("nothing is repaired: {why}")), clock.now());
-        let alerts = published.alerts.get_or_insert_default();
+        // If the very first round stalls, the alerts from before the daemon's start must not get an all-clear.
+        let restored = published.restored_alerts.clone();
+        let alerts = published.alerts.get_or_insert(restored);
         alerts.retain(|other| other.kind != HALTED_KIND);
         alerts.extend(alert);
         if published.is_stalled {

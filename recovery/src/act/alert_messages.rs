@@ -338,8 +338,8 @@ impl AlertChanges {
         // alert at the pager too, so it is skipped.
         let open =
             Vec::from_iter(self.began.iter().chain(still_open).flat_map(|alert| of_alert(alert, FIRING)));
-        let resolved =
-            self.ended.iter().chain(&missed).flat_map(|alert| of_alert(alert, AlertState::Resolved));
+        let over = self.ended.iter().chain(&self.withdrawn).chain(&missed);
+        let resolved = over.flat_map(|alert| of_alert(alert, AlertState::Resolved));
         notifications
             .extend(resolved.filter(|end| open.iter().all(|open| open.group_labels != end.group_labels)));
         notifications
@@ -355,6 +355,19 @@ impl AlertChanges {
         let mut alerts = Vec::new();
         for (alert, state) in firing.chain(resolved) {
             alerts.extend(alert.groups().iter().flat_map(|group| alert.labelled(group, state, context)));
+        }
+
+        for alert in &self.withdrawn {
+            let ended = alert
+                .escalations
+                .iter()
+                .flat_map(|group| alert.labelled(group, AlertState::Resolved, context));
+            alerts.extend(ended.map(|mut ended| {
+                ended
+                    .annotations
+                    .insert("continues_as", notification_text(&with_full_stop(&alert.sentence())));
+                ended
+            }));
         }
 
         // Alertmanager identifies an alert by its labels, so keep only the first alert with each set of labels. The

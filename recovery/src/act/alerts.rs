@@ -17,7 +17,8 @@
 //! is often a secret, so only its host is shown and logged. The tries to deliver a message are recorded in the audit.
 
 use crate::act::alert_messages::{Context, Links};
-use crate::act::outbox::{Alert, AlertChanges, Attempt, Audience, Outbox};
+use crate::act::halt::HaltAlert;
+use crate::act::outbox::{Alert, AlertChanges, Attempt, Audience, HALTED_KIND, Outbox};
 use crate::act::routing::RoutingWatch;
 use crate::act::sender::{Senders, Turn};
 use crate::config::{AlertsConfig, LoadedConfig, WebhookFormat};
@@ -140,6 +141,9 @@ pub fn start(
         receivers.iter().map(|receiver| receiver.recorded_as.clone()).collect();
     for receiver in receivers {
         shared.published.write().restored_alerts.extend(receiver.outbox.alerts().cloned());
+        if let Some(halt) = receiver.outbox.alerts().find(|alert| alert.kind == HALTED_KIND) {
+            shared.published.write().halt = HaltAlert::restore(halt);
+        }
         if receiver.channel.is_webhook() {
             receiver.publish_webhook_state(&mut shared.published.write());
         } else {

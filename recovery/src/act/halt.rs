@@ -2,7 +2,7 @@
 
 use super::outbox::Alert;
 use jiff::Timestamp;
-use triage::ledger::life::{Life, PENDING, Signal};
+use triage::ledger::life::{Life, Patience, Signal};
 
 #[derive(Debug, Default)]
 pub struct HaltAlert {
@@ -12,6 +12,11 @@ pub struct HaltAlert {
 }
 
 impl HaltAlert {
+    /// Continues the alert that the daemon had sent before its restart.
+    pub fn restore(alert: &Alert) -> HaltAlert {
+        HaltAlert { life: Life::restored(alert.escalations.clone(), false), last: Some(alert.clone()) }
+    }
+
     /// Notes why the daemon is halted at `now`, if it is. Returns the alert until its all-clear is due.
     pub fn update(&mut self, why: Option<String>, now: Timestamp) -> Option<Alert> {
         let is_halted = why.is_some();
@@ -23,7 +28,7 @@ impl HaltAlert {
         let alert = self.last.clone()?;
 
         self.life.observe(if is_halted { Signal::Present } else { Signal::Absent }, now);
-        self.life.ask(is_halted.then(|| alert.escalation()), is_halted, PENDING, now);
+        self.life.ask(is_halted.then(|| alert.escalation()), is_halted, Patience::OF_DAEMON, now);
         self.life.close_if_cool(false);
         if self.life.is_closed() {
             self.last = None;

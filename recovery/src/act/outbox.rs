@@ -48,9 +48,12 @@ pub struct Alert {
     /// Whether it is known why the cause has come about.
     #[serde(default)]
     pub is_explained: bool,
-    /// Whether the incident is open although this daemon's detectors don't find it now.
+    /// Whether the incident is open only because of earlier rounds.
     #[serde(skip)]
     pub is_remembered: bool,
+    /// Whether the ledger has withdrawn escalations, because the incident has long been milder.
+    #[serde(skip)]
+    pub has_eased: bool,
     /// Whether the incident has ended, and only waits for its all-clear.
     #[serde(skip)]
     pub has_ended: bool,
@@ -91,6 +94,7 @@ impl Alert {
             cause: None,
             is_explained: false,
             is_remembered: false,
+            has_eased: false,
             has_ended: false,
             title: "recovery halted".into(),
             nodes: Vec::new(),
@@ -203,6 +207,8 @@ pub struct AlertChanges {
     pub ended: Vec<Alert>,
     /// Incidents that were over before their alert could be delivered.
     pub missed: Vec<Alert>,
+    /// Incidents of `began` that have eased, each with the escalations that no longer hold. That is no all-clear.
+    pub withdrawn: Vec<Alert>,
 }
 
 impl AlertChanges {
@@ -222,6 +228,9 @@ struct Item {
     /// When the first message was due. It tells apart two pages with the same id.
     #[serde(default)]
     opened_ms: u64,
+    /// The escalations that the receiver has, and that are to end with the next message.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    withdrawn: Vec<Escalation>,
     /// In the outbox of release 0.4.0, a warning that fires beside the accepted alert.
     #[serde(default, skip_serializing)]
     warning: Option<Alert>,
@@ -249,6 +258,7 @@ impl Item {
             latest,
             accepted,
             opened_ms,
+            withdrawn: Vec::new(),
             warning: None,
             is_stand_in: false,
             explanations: 0,
@@ -286,6 +296,21 @@ impl Item {
         if audience == Audience::Mirror && !is_explained && self.new_escalations().is_empty() {
             self.accepted = Some(self.latest.clone());
         }
+    }
+
+    /// Whether the receiver was told more than the ledger has kept after a lasting ease.
+    fn overstates(&self, open: &Alert) -> bool {
+        let is_withdrawn = |told: &Escalation| is_news(told, &open.escalations);
+        open.has_eased && open.is_due() && self.latest.escalations.iter().any(is_withdrawn)
+    }
+
+    /// Begins a new page under the same id, which tells of the incident as it is now.
+    fn start_over(&mut self, open: &Alert, now_ms: u64) {
+        self.withdrawn.append(&mut self.latest.escalations);
+        if let Some(accepted) = &mut self.accepted {
+            *accepted = open.told_as(&accepted.id, Vec::new());
+        }
+        self.opened_ms = now_ms;
     }
 
     /// The escalations that the receiver has not accepted yet.
@@ -363,6 +388,14 @@ impl Outbox {
     /// Updates an item whose incident is open, and puts it back unless another daemon is to send its alert. An item that
     /// the receiver has accepted always stays, because the receiver must hear of its end.
     fn keep_open_item(&mut self, mut item: Item, open: &Alert, turn: Turn, audience: Audience, now_ms: u64) {
+        if turn != Turn::Others && item.overstates(open) {
+            // The other daemons must not count the old escalations as told.
+            if let Some(page) = item.page("") {
+                self.note_resolved(&page);
+            }
+            item.start_over(open, now_ms);
+        }
+
         item.update(open, turn, audience, now_ms);
         let other_daemon_sends = turn == Turn::Others && open.asks_since_ms.is_some();
         if item.accepted.is_some() || !other_daemon_sends {
@@ -406,12 +439,14 @@ impl Outbox {
             match &item.accepted {
                 // A message that seemed to fail may have arrived, so the all-clear covers its escalations too.
                 Some(accepted) if item.is_over => {
-                    changes
-                        .ended
-                        .push(Alert { escalations: item.latest.escalations.clone(), ..accepted.clone() });
+                    let escalations = [&item.withdrawn[..], &item.latest.escalations].concat();
+                    changes.ended.push(Alert { escalations, ..accepted.clone() });
                 }
                 None if item.is_over => changes.missed.push(item.latest.clone()),
                 _ => changes.began.push(item.news()),
+            }
+            if !item.is_over && !item.withdrawn.is_empty() {
+                changes.withdrawn.push(Alert { escalations: item.withdrawn.clone(), ..item.latest.clone() });
             }
         }
         changes
@@ -429,6 +464,7 @@ impl Outbox {
                 item.explanations = item.explanations.saturating_add(1);
             }
             item.accepted = Some(item.latest.clone());
+            item.withdrawn.clear();
             item.explained_since_ms = None;
             item.is_in_flight = false;
         }

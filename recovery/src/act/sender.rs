@@ -130,6 +130,11 @@ impl Senders {
         listings.retain(|daemon, _| self.others.contains_key(daemon));
         self.pages.merge(&self.own_id, &listings, unclosed, outbox);
 
+        self.pages.forget_unseen(unclosed, |page| {
+            let held = self.others.get(&page.sender).map_or(&[][..], |sender| &sender.incidents);
+            held.iter().any(|incident| incident.id == page.incident)
+        });
+
         let can_deliver = self.own_state.webhook.is_some();
         let goes_first = |(id, other): &(&String, &DaemonState)| {
             other.webhook.is_some() && (**id < self.own_id || !can_deliver)

@@ -10,10 +10,10 @@
 //! daemons hear each other again, the one with the lowest id keeps it.
 
 use super::outbox::{Alert, Outbox};
-use api::page::SentPage;
+use api::page::{Escalation, MAX_PAGES, SentPage};
 use std::collections::{BTreeMap, BTreeSet};
 use triage::FaultKind;
-use triage::ledger::life::{escalate, is_news};
+use triage::ledger::life::is_news;
 
 /// How long the news about another daemon's page waits. In that time, all daemons hear which of them have seen it.
 const RELAY_MS: u64 = 3_000;
@@ -24,6 +24,15 @@ pub type Listings = BTreeMap<String, Vec<SentPage>>;
 /// Whether both entries are about one page.
 pub fn is_same_page(one: &SentPage, other: &SentPage) -> bool {
     one.id == other.id && one.opened_ms == other.opened_ms
+}
+
+/// Adds what another daemon has delivered. An escalation that is no news still has labels of its own, which must be resolved.
+pub fn add_delivered(told: &mut Vec<Escalation>, delivered: &[Escalation]) {
+    for escalation in delivered {
+        if !told.contains(escalation) && told.len() < MAX_PAGES {
+            told.push(escalation.clone());
+        }
+    }
 }
 
 /// The pages of a daemon that lists only their ids, because it or the relaying node is of release 0.4.0. Nothing is known
@@ -96,7 +105,7 @@ impl SharedPages {
 
         for watched in &mut self.watched {
             for page in listed().filter(|page| is_same_page(page, &watched.page)).collect::<Vec<_>>() {
-                escalate(&mut watched.page.escalations, &page.escalations);
+                add_delivered(&mut watched.page.escalations, &page.escalations);
             }
             if let Some(alert) = unclosed.iter().find(|alert| watched.is_about(alert)) {
                 watched.alert.follow(alert);
@@ -118,7 +127,7 @@ impl SharedPages {
         let alert = if !outbox.has_page(&page) {
             unclosed.iter().find(|alert| alert.has_had_id(&page.incident)).cloned()
         } else if page.sender.as_str() < own_id {
-            outbox.give_up_page(&page).inspect(|own| escalate(&mut page.escalations, &own.escalations))
+            outbox.give_up_page(&page).inspect(|own| add_delivered(&mut page.escalations, &own.escalations))
         } else {
             None
         };
@@ -136,6 +145,14 @@ impl SharedPages {
         let ended = self.watched.extract_if(.., has_ended);
         self.ended_elsewhere.extend(ended.filter_map(|watched| watched.alert.incident));
         self.ended_elsewhere.retain(|id| unclosed.iter().any(|alert| alert.has_had_id(id)));
+    }
+
+    /// Stops watching the pages of incidents that have closed here, although their sender `still_sees` them. This daemon
+    /// can't tell when those end.
+    pub fn forget_unseen(&mut self, unclosed: &[Alert], still_sees: impl Fn(&SentPage) -> bool) {
+        self.watched.retain(|watched| {
+            unclosed.iter().any(|alert| watched.is_about(alert)) || !still_sees(&watched.page)
+        });
     }
 
     /// Takes over the pages whose senders are silent, unless a daemon in `ahead` watches them too.
@@ -201,6 +218,20 @@ mod tests {
     use crate::act::outbox::Audience;
     use crate::act::outbox::tests::alert;
     use crate::act::sender::Turn;
+
+    #[test]
+    fn a_page_is_not_resolved_by_a_daemon_that_has_lost_sight_of_what_its_sender_saw() {
+        let alert_ids = BTreeMap::from([("incident".to_owned(), "page".to_owned())]);
+        let listings = Listings::from([("sender".to_owned(), pages_from_ids("sender", &alert_ids))]);
+        let mut pages = SharedPages::default();
+        let mut outbox = Outbox::default();
+        pages.merge("watcher", &listings, &[alert("incident", Some(0))], &mut outbox);
+
+        pages.forget_unseen(&[], |_| true);
+        pages.take_over_orphans(&Listings::new(), &[], &[], &mut outbox);
+
+        assert_eq!(outbox.alerts().count(), 0);
+    }
 
     #[test]
     fn the_page_of_a_daemon_of_release_0_4_0_is_resolved_after_that_daemon_has_died() {

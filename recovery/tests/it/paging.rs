@@ -13,6 +13,7 @@ mod script;
 use observers::Site;
 use script::{Disturbance, Fault, Script, Stage, Upset};
 use triage::Cause::{DiskFull, DiskLow};
+use triage::Severity::{Critical, Warning};
 
 /// Enough for every observer to see the script's last event, and to hear the others.
 const SETTLING_SECONDS: u64 = 10;
@@ -86,4 +87,25 @@ fn a_sender_that_returns_after_the_all_clear_does_not_repeat_it() {
 fn a_daemon_that_sees_nothing_gives_no_all_clear() {
     let script = disk_fills(vec![Upset { observer: 1, seconds: 100..400, what: Disturbance::CutOff }]);
     assert_eq!(messages(&script), ["d2 warning", "d2 critical", "d2 all-clear"]);
+}
+
+#[test]
+fn an_outage_long_after_the_last_one_pages_again_whoever_sent_the_first() {
+    let sender_dies = Upset { observer: 2, seconds: 500..u64::MAX, what: Disturbance::Down };
+    for upsets in [vec![], vec![sender_dies]] {
+        let stages = vec![
+            Stage { seconds: 10..70, cause: DiskFull, is_critical: true },
+            Stage { seconds: 70..1_100, cause: DiskLow, is_critical: false },
+            Stage { seconds: 1_100..1_160, cause: DiskFull, is_critical: true },
+        ];
+        let site = play(&Script { faults: vec![Fault { node: Some("n2"), stages }], upsets, lags: [0; 4] });
+
+        let heard = Vec::from_iter(site.webhook.messages.iter().map(|it| (it.is_firing, it.severity)));
+        assert_eq!(heard, [(true, Critical), (true, Warning), (true, Critical), (false, Critical)]);
+        for receiver in [&site.alertmanager, &site.rules] {
+            let pages = receiver.messages.iter().filter(|it| it.is_firing && it.severity == Critical);
+            assert_eq!(pages.count(), 2, "{:?}", receiver.messages);
+            assert!(!receiver.has_alerts());
+        }
+    }
 }

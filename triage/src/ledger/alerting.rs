@@ -4,7 +4,7 @@
 
 use super::entry::Entry;
 use super::identity::{Likeness, Subject};
-use super::life::{self, Life, Signal};
+use super::life::{self, Life, Patience, Signal};
 use super::{Assessment, Ledger, Role};
 use crate::evidence::cluster_view::ClusterView;
 use crate::fault::cause::Property;
@@ -22,6 +22,8 @@ pub struct Unclosed {
     pub finding: Finding,
     /// What people are to be told. Empty while the incident is pending.
     pub escalations: Vec<Escalation>,
+    /// Whether earlier escalations were withdrawn, because the incident has long been milder.
+    pub has_eased: bool,
     /// Whether the incident has ended, and only waits for its all-clear.
     pub has_ended: bool,
     /// Whether the incident is known only from before this program's start.
@@ -49,6 +51,7 @@ impl Ledger {
             former_ids: entry.former_ids.clone(),
             finding: entry.finding.clone(),
             escalations: entry.life.escalations().to_vec(),
+            has_eased: entry.life.has_eased(),
             has_ended: entry.end.is_some() && entry.absent_rounds > 0,
             is_restored: entry.absent_rounds == u32::MAX,
         };
@@ -60,6 +63,8 @@ impl Ledger {
         if self.is_unused_id(id) {
             let mut entry = Entry::new(id.to_owned(), subject, at);
             entry.life = Life::restored(escalations.to_vec(), subject.cause.may_flicker());
+            // If it was taken over, its alerts would have ended, unless they came after the take-over.
+            entry.known_at_take_over = Some(Vec::new());
             self.entries.push(entry);
         }
     }
@@ -86,7 +91,7 @@ impl Ledger {
     /// Adds a round to the life of every incident.
     pub(super) fn advance_lives(&mut self, readings: &Readings<'_>) {
         let at = readings.view.at;
-        let pending = if self.role == Role::Monitor { life::MONITOR_PENDING } else { life::PENDING };
+        let patience = if self.role == Role::Monitor { Patience::OF_MONITOR } else { Patience::OF_DAEMON };
         let signals = Vec::from_iter((0..self.entries.len()).map(|index| self.signal(index, readings)));
 
         for (index, (entry, signal)) in self.entries.iter_mut().zip(signals).enumerate() {
@@ -103,7 +108,7 @@ impl Ledger {
                 entry.life.observe(Signal::Present, at);
             }
             entry.life.observe(signal, at);
-            entry.life.ask(shown, incident.is_some_and(Assessment::needs_person), pending, at);
+            entry.life.ask(shown, incident.is_some_and(Assessment::needs_person), patience, at);
 
             if !is_open {
                 let is_repaired = entry.end.is_some_and(|end| end.is_repaired);

@@ -4,29 +4,73 @@
 //! pending ──► firing ◄──► cooling ──► closed
 //! ```
 //!
-//! - An incident is *pending* until it has needed a person for [`PENDING`]. Short spells add up.
+//! - An incident is *pending* until it has needed a person for a while ([`Patience`]). Short spells add up.
 //! - It then *fires* with an [`Escalation`]. Another node or a higher severity is pending in the same way, and adds one.
 //! - It *cools* while its fault is known to be absent. The clock stops while nobody can tell.
 //! - It *closes* when it has cooled for long enough. That is the all-clear.
 //!
-//! Invariant: an incident only escalates. No escalation is changed or withdrawn before the incident closes, because
-//! receivers take that for an all-clear.
+//! Invariant: an incident only escalates, because receivers take the end of an alert for an all-clear. The exception is
+//! an incident that has *eased* for [`LASTING_EASE`]. Its old escalations would hide its next outage.
 
-use crate::evidence::episode::{Episode, RELAPSE};
+use crate::evidence::episode::RELAPSE;
 use crate::fault::finding::{Finding, Severity};
 use api::page::Escalation;
 use jiff::{SignedDuration, Timestamp};
 
-/// How long an incident, or news of it, must have needed a person before anybody is notified.
+/// How long an incident, or news of it, must have needed a person before a daemon notifies anybody.
 pub const PENDING: SignedDuration = SignedDuration::from_secs(10);
-/// The same for the monitor. It learns of repairs only through the daemons, which Alertmanager may have to wake first.
-pub const MONITOR_PENDING: SignedDuration = SignedDuration::from_secs(25);
+/// An incident that stays milder, or on fewer nodes, than people were told is told anew after this long.
+const LASTING_EASE: SignedDuration = SignedDuration::from_mins(15);
 /// The shortest cooling. A fault that may come and go cools for [`RELAPSE`] at least.
 const MIN_COOLING: SignedDuration = SignedDuration::from_secs(10);
 /// The limit up to which relapses extend the cooling.
 const MAX_COOLING: SignedDuration = SignedDuration::from_secs(120);
 /// An incident that stays critical for this long needs a person, even while a daemon repairs it.
 const LONGEST_CRITICAL_REPAIR: SignedDuration = SignedDuration::from_mins(5);
+
+/// How long an observer lets an incident wait for a person.
+#[derive(Debug, Clone, Copy)]
+pub struct Patience {
+    pending: SignedDuration,
+    /// After a longer pause, the wait starts over.
+    longest_pause: SignedDuration,
+}
+
+impl Patience {
+    pub const OF_DAEMON: Patience = Patience { pending: PENDING, longest_pause: RELAPSE };
+
+    /// The monitor learns of repairs only through the daemons, which Alertmanager may have to wake first. It inhibits the
+    /// daemons' alerts for two minutes after each sign of a fault, so its own wait must outlast such a pause.
+    pub const OF_MONITOR: Patience =
+        Patience { pending: SignedDuration::from_secs(25), longest_pause: MAX_COOLING };
+}
+
+/// For how long news has waited for a person.
+#[derive(Debug, Default)]
+struct Wait {
+    total: SignedDuration,
+    /// The last round with news.
+    news_at: Option<Timestamp>,
+    is_paused: bool,
+}
+
+impl Wait {
+    fn record(&mut self, has_news: bool, patience: Patience, at: Timestamp) {
+        if has_news {
+            let elapsed = at.duration_since(self.news_at.unwrap_or(at)).max(SignedDuration::ZERO);
+            if !self.is_paused {
+                self.total += elapsed;
+            } else if elapsed > patience.longest_pause {
+                self.total = SignedDuration::ZERO;
+            } else {
+                // The last spell has lasted into its pause.
+                self.total += elapsed.min(SignedDuration::from_secs(1));
+            }
+            self.news_at = Some(at);
+        }
+        self.is_paused = !has_news;
+    }
+}
 
 /// What a round shows of an incident's fault.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -70,9 +114,12 @@ pub fn escalate(told: &mut Vec<Escalation>, new: &[Escalation]) {
 #[derive(Debug, Default)]
 pub struct Life {
     escalations: Vec<Escalation>,
-    /// The rounds in which the incident had news for a person.
-    pending: Episode,
+    wait: Wait,
     critical_since: Option<Timestamp>,
+    /// Since when every round that showed the incident has shown less than people were told.
+    eased_since: Option<Timestamp>,
+    /// Whether escalations were withdrawn after a lasting ease.
+    has_eased: bool,
     signal: Signal,
     signal_at: Timestamp,
     /// For how long the fault has been known to be absent since it was last present.
@@ -126,15 +173,9 @@ impl Life {
         self.signal_at = at;
     }
 
-    /// Adds a round that shows the incident as `shown`, or does not show it. Fires once the incident has been `pending` for
-    /// that long.
-    pub fn ask(
-        &mut self,
-        shown: Option<Escalation>,
-        needs_person: bool,
-        pending: SignedDuration,
-        at: Timestamp,
-    ) {
+    /// Adds a round that shows the incident as `shown`, or does not show it. Fires if the incident has been pending for long
+    /// enough.
+    pub fn ask(&mut self, shown: Option<Escalation>, needs_person: bool, patience: Patience, at: Timestamp) {
         let is_critical = shown.as_ref().is_some_and(|shown| shown.is_critical);
         self.critical_since = is_critical.then(|| self.critical_since.unwrap_or(at));
         let is_overdue =
@@ -142,23 +183,45 @@ impl Life {
 
         // A daemon has taken the incident up, so the wait for a person starts over.
         if shown.is_some() && !needs_person && !is_overdue {
-            self.pending = Episode::default();
+            self.wait = Wait::default();
             return;
         }
 
+        if let Some(shown) = &shown {
+            self.withdraw_after_lasting_ease(shown, at);
+        }
+
         let news = shown.filter(|shown| is_news(shown, &self.escalations));
-        self.pending.record(news.is_some(), at);
+        self.wait.record(news.is_some(), patience, at);
         if let Some(news) = news
-            && self.pending.bad_time >= pending
+            && self.wait.total >= patience.pending
         {
             self.fire(news);
         }
     }
 
+    /// Replaces the escalations with the present one, once they have overstated the incident for [`LASTING_EASE`].
+    fn withdraw_after_lasting_ease(&mut self, shown: &Escalation, at: Timestamp) {
+        let present = [shown.clone()];
+        let has_eased =
+            !is_news(shown, &self.escalations) && self.escalations.iter().any(|told| is_news(told, &present));
+        self.eased_since = has_eased.then(|| self.eased_since.unwrap_or(at));
+
+        if self.eased_since.is_some_and(|since| at.duration_since(since) >= LASTING_EASE) {
+            self.escalations = present.into();
+            self.has_eased = true;
+        }
+    }
+
+    /// Whether escalations were withdrawn since the incident first fired.
+    pub fn has_eased(&self) -> bool {
+        self.has_eased
+    }
+
     /// Fires without waiting, if the escalation is news.
     pub fn fire(&mut self, escalation: Escalation) {
         escalate(&mut self.escalations, &[escalation]);
-        self.pending = Episode::default();
+        self.wait = Wait::default();
         self.has_fired = true;
     }
 
@@ -167,6 +230,7 @@ impl Life {
         let shortest = if may_flap { RELAPSE } else { MIN_COOLING };
         if self.quiet >= (self.longest_pause * 2).clamp(shortest, MAX_COOLING) {
             self.escalations.clear();
+            self.has_eased = false;
             self.is_closed = true;
         }
     }
@@ -185,6 +249,10 @@ mod tests {
     /// Plays stretches of seconds in which the fault is a warning (`w`), critical (`c`), critical but under repair (`r`),
     /// absent (`-`) or unknown (`?`). Returns each second at which the number of escalations changes, with that number.
     fn changes(stretches: &[(char, u32)]) -> Vec<(u32, usize)> {
+        changes_with(Patience::OF_DAEMON, stretches)
+    }
+
+    fn changes_with(patience: Patience, stretches: &[(char, u32)]) -> Vec<(u32, usize)> {
         let seconds =
             stretches.iter().flat_map(|(state, length)| std::iter::repeat_n(*state, *length as usize));
         let mut life = Life::default();
@@ -203,7 +271,7 @@ mod tests {
             life.ask(
                 (signal == Signal::Present).then(|| escalation(&["a"], state != 'w')),
                 state != 'r',
-                PENDING,
+                patience,
                 at,
             );
             life.close_if_cool(true);
@@ -224,6 +292,18 @@ mod tests {
     fn short_spells_add_up_unless_they_are_far_apart() {
         assert_eq!(changes(&[('w', 6), ('-', 10), ('w', 6)]), [(20, 1)]);
         assert_eq!(changes(&[('w', 6), ('-', 50), ('w', 6)]), []);
+    }
+
+    #[test]
+    fn the_monitor_adds_up_spells_for_as_long_as_it_inhibits_the_daemons_alerts() {
+        let life = [('w', 15), ('-', 100), ('w', 15)];
+        assert_eq!(changes_with(Patience::OF_MONITOR, &life), [(125, 1)]);
+    }
+
+    #[test]
+    fn an_outage_long_after_the_last_one_is_news_again() {
+        let life = [('w', 20), ('c', 20), ('w', 1_000), ('c', 20)];
+        assert_eq!(changes(&life), [(10, 1), (30, 2), (940, 1), (1_050, 2)]);
     }
 
     #[test]

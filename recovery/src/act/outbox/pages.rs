@@ -1,10 +1,9 @@
 //! PURE. The outbox's accepted alerts as the pages that daemons share (see [`crate::act::shared_pages`]).
 
 use super::{Alert, Item, Outbox, is_narrower};
-use crate::act::shared_pages::is_same_page;
+use crate::act::shared_pages::{add_delivered, is_same_page};
 use api::page::SentPage;
 use triage::Cause;
-use triage::ledger::life::escalate;
 
 /// How many resolved pages are listed. A sender that returns learns from them that its page has had its all-clear.
 const MAX_RESOLVED: usize = 16;
@@ -60,7 +59,7 @@ impl Outbox {
         for item in self.items.iter_mut().filter(|item| item.is_page(page)) {
             for alert in item.accepted.iter_mut().chain([&mut item.latest]) {
                 let mut escalations = alert.escalations.clone();
-                escalate(&mut escalations, &page.escalations);
+                add_delivered(&mut escalations, &page.escalations);
                 *alert = alert.told_as(&page.id, escalations);
             }
 

@@ -22,6 +22,7 @@ fn pending(id: &str, asks_since_ms: Option<u64>) -> Alert {
         cause: Some(Cause::Hung),
         is_explained: false,
         is_remembered: false,
+        has_eased: false,
         has_ended: false,
         former_ids: Vec::new(),
         present_severity: None,
@@ -417,6 +418,43 @@ fn alertmanager_gets_no_all_clear_when_a_second_node_fails() {
     let renewed = ["n-a warning fires", "n-a critical fires", "n-b critical fires"];
     assert_eq!(mirrored(&mut restarted, &two, 40), renewed);
     assert_eq!(mirrored(&mut restarted, &[], 60), renewed.map(|sent| sent.replace("fires", "is over")));
+}
+
+/// An incident on two nodes, the same after a lasting ease, and the same when it has got worse again.
+fn outage_ease_and_outage() -> [[Alert; 1]; 3] {
+    let outage = Alert { nodes: vec!["n-a".into(), "n-b".into()], ..alert("a", Some(0)) };
+    let milder = Alert { severity: Severity::Warning, has_eased: true, ..pending("a", Some(0)) };
+    let eased = Alert { escalations: vec![milder.escalation()], ..milder };
+    [[outage.clone()], [eased], [Alert { has_eased: true, ..outage }]]
+}
+
+#[test]
+fn after_a_lasting_ease_a_chat_gets_an_update_and_the_next_outage_but_no_all_clear() {
+    let mut outbox = Outbox::default();
+    let texts = outage_ease_and_outage().map(|open| {
+        let text = chat(&mut outbox, &open, 20);
+        assert_eq!(chat(&mut outbox, &open, 20), "");
+        text
+    });
+
+    assert!(texts.iter().all(|text| !text.contains("Resolved")), "{texts:?}");
+    assert_eq!(
+        texts.each_ref().map(|text| text.split(':').next().unwrap()),
+        ["Critical", "Warning", "Critical"]
+    );
+}
+
+#[test]
+fn after_a_lasting_ease_alertmanager_keeps_only_the_present_alert() {
+    let [outage, eased, _] = outage_ease_and_outage();
+    let mut outbox = Outbox::default();
+    mirrored(&mut outbox, &outage, 0);
+
+    assert_eq!(
+        mirrored(&mut outbox, &eased, 900),
+        ["n-a warning fires", "n-a critical is over", "n-b critical is over"]
+    );
+    assert_eq!(mirrored(&mut outbox, &eased, 960), ["n-a warning fires"]);
 }
 
 #[test]

@@ -74,3 +74,15 @@ fn an_incident_from_before_a_restart_cools_before_its_all_clear() {
     book.rounds(125, &[]);
     assert_eq!(firing(&book), []);
 }
+
+#[test]
+fn a_page_that_came_after_a_take_over_outlasts_a_restart() {
+    let mut book = Book::new(Role::Daemon);
+    let nodes = vec!["node-3".to_owned()];
+    let told = [Escalation { kind: "resource_exhaustion".into(), nodes: nodes.clone(), is_critical: true }];
+    book.ledger.restore("earlier", Subject::new(DiskFull, &nodes), &told, book.view.at);
+
+    book.one(DiskFull);
+
+    assert_eq!(book.ledger.escalations_since_take_over("earlier", true), told);
+}
