@@ -151,20 +151,22 @@ groups:
             unless on (cluster)
           holdfast_monitor_open_incident{cause="runs_failing", severity="critical"}
 
-      # A daemon's alert keeps the kind with which it began. So every kind that a node's incident has had stays covered
-      # until the monitor's own alerts about that node end.
+      # A daemon's alert keeps the kind and the node with which it began. So this rule reads its own last result, and
+      # remembers all that an incident has had.
+      - record: incident:holdfast_labels
+        expr: |
+          group by (cluster, kind, node, id) (
+            (holdfast_monitor_incident > 0 and on (cluster, kind, node) (incident:holdfast_open > 0 or incident:holdfast_alerting > 0))
+              or
+            (incident:holdfast_labels and on (cluster, id) holdfast_monitor_incident > 0)
+          )
+
       - record: incident:holdfast_covered
         expr: |
           group by (cluster, kind, node) (
             incident:holdfast_recent
               or
-            (
-              (incident:holdfast_alerting > 0 or incident:holdfast_covered)
-                and on (cluster, node)
-              holdfast_monitor_alert > 0
-                and on (cluster)
-              cluster:holdfast_monitors_watching
-            )
+            (max_over_time(incident:holdfast_labels[2m]) and on (cluster) cluster:holdfast_monitors_watching)
           )
 
       - alert: HoldfastDiagnosed

@@ -1504,6 +1504,15 @@ tests:
         values: '_x2 0x1 1x92 0x100'
       - series: 'holdfast_monitor_alert{cluster="c1", job="monitor", kind="resource_exhaustion", node="node-2", severity="critical"}'
         values: '_x13 0x1 1x81 0x100'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="deadlock", node="node-2", id="disk"}'
+        values: '1x1 stale'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="resource_exhaustion", node="node-2", id="disk"}'
+        values: '_x2 1x88 stale'
+      # Another incident on the same node is covered only while it lasts.
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '_x20 1x1 0x180'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="process_crash", node="node-2", id="crash"}'
+        values: '_x20 1x1 stale'
     promql_expr_test:
       - eval_time: 8m
         expr: 'group by (kind, severity) (ALERTS{alertstate="firing", wakes="recovery", kind!="", alertname!="HoldfastWakeUp"})'

@@ -509,18 +509,19 @@ spec:
             group by (cluster) (incident:holdfast_open{kind="unplaceable_tasks"} > 0)
               unless on (cluster)
             holdfast_monitor_open_incident{cause="runs_failing", severity="critical"}
+        - record: incident:holdfast_labels
+          expr: |
+            group by (cluster, kind, node, id) (
+              (holdfast_monitor_incident > 0 and on (cluster, kind, node) (incident:holdfast_open > 0 or incident:holdfast_alerting > 0))
+                or
+              (incident:holdfast_labels and on (cluster, id) holdfast_monitor_incident > 0)
+            )
         - record: incident:holdfast_covered
           expr: |
             group by (cluster, kind, node) (
               incident:holdfast_recent
                 or
-              (
-                (incident:holdfast_alerting > 0 or incident:holdfast_covered)
-                  and on (cluster, node)
-                holdfast_monitor_alert > 0
-                  and on (cluster)
-                cluster:holdfast_monitors_watching
-              )
+              (max_over_time(incident:holdfast_labels[2m]) and on (cluster) cluster:holdfast_monitors_watching)
             )
         - alert: HoldfastDiagnosed
           expr: |
