@@ -114,6 +114,10 @@ impl Alert {
         Some(Subject { project: self.project.as_deref(), ..Subject::new(self.cause?, &self.nodes) })
     }
 
+    fn shares_key_with(&self, other: &Alert) -> bool {
+        self.subject().zip(other.subject()).is_some_and(|(own, others)| own.shares_key(others))
+    }
+
     /// Whether the incident has this id, or had it before.
     pub(super) fn has_had_id(&self, id: &String) -> bool {
         self.incident.as_ref() == Some(id) || self.former_ids.contains(id)
@@ -365,8 +369,11 @@ impl Outbox {
         turn: impl Fn(&Alert) -> Turn,
         now_ms: u64,
     ) -> AlertChanges {
-        // For each open incident, find the index of the item that is about it, if there is one.
-        let item_indexes = pair(&self.items, open, |item, open| item.latest.continuation(open));
+        // For each open incident, find the index of the item that is about it, if there is one. Two incidents have one id
+        // while the monitor takes them for one, and each must then keep its own page.
+        let item_indexes = pair(&self.items, open, |item, open| {
+            Some((item.latest.continuation(open)?, item.latest.shares_key_with(open)))
+        });
         let known_ids = Vec::from_iter(self.items.iter().map(|item| item.latest.incident.clone()));
 
         for (index, mut item) in std::mem::take(&mut self.items).into_iter().enumerate() {

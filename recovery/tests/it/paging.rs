@@ -12,7 +12,7 @@ mod script;
 
 use observers::Site;
 use script::{Disturbance, Fault, Script, Stage, Upset};
-use triage::Cause::{DiskFull, DiskLow};
+use triage::Cause::{Cpu, DiskFull, DiskLow, FaultyLink, Lagging, Partition, SlowDisk};
 use triage::Severity::{Critical, Warning};
 
 /// Enough for every observer to see the script's last event, and to hear the others.
@@ -108,4 +108,39 @@ fn an_outage_long_after_the_last_one_pages_again_whoever_sent_the_first() {
             assert!(!receiver.has_alerts());
         }
     }
+}
+
+#[test]
+fn a_fault_that_shows_only_by_its_effect_gets_no_all_clear() {
+    for cause in [Cpu, SlowDisk] {
+        // After the first pause the cause is remembered, and hides the lag. The second pause is shorter than any cooling.
+        let stages = vec![
+            Stage { seconds: 10..60, cause, is_critical: false },
+            Stage { seconds: 62..70, cause, is_critical: false },
+            Stage { seconds: 70..85, cause: Lagging, is_critical: false },
+            Stage { seconds: 108..160, cause, is_critical: false },
+        ];
+        let script =
+            Script { faults: vec![Fault { node: Some("n2"), stages }], upsets: vec![], lags: [0; 4] };
+        assert_eq!(messages(&script), ["d2 warning", "d2 all-clear"], "{cause:?}");
+    }
+}
+
+#[test]
+fn two_pages_keep_their_own_faults_when_a_restarted_monitor_takes_them_for_one() {
+    let link = vec![
+        Stage { seconds: 70..116, cause: Partition, is_critical: false },
+        Stage { seconds: 132..134, cause: FaultyLink, is_critical: false },
+    ];
+    let disk = vec![Stage { seconds: 88..134, cause: DiskFull, is_critical: true }];
+    let script = Script {
+        faults: Vec::from([disk, link].map(|stages| Fault { node: Some("n3"), stages })),
+        upsets: vec![Upset { observer: script::MONITOR, seconds: 86..130, what: Disturbance::Down }],
+        lags: [2, 1, 2, 1],
+    };
+    // The second warning names the link's narrower cause.
+    assert_eq!(
+        messages(&script),
+        ["d3 warning", "d3 critical", "d3 warning", "d3 all-clear", "d3 all-clear"]
+    );
 }

@@ -3,6 +3,7 @@
 use super::flapping::Flapping;
 use super::key::Subject;
 use super::life::{Cooling, Life, Status};
+use super::remembered::hides;
 use super::signal::Signal;
 use super::{Assessment, OBSERVER_LAG};
 use crate::diagnosis::start_errors::StartError;
@@ -163,16 +164,17 @@ impl Entry {
         }
 
         let subject = finding.subject();
-        for mut signal in Signal::all_of(subject, at) {
-            if let Some(index) = self.signals.iter().position(|known| known.has_key_of(&signal)) {
-                signal.cooling = self.signals.swap_remove(index).cooling;
-            }
-            self.signals.push(signal);
-        }
-
         let is_detected = detected
             .iter()
             .any(|found| found.subject().cause == subject.cause && found.subject().shares_key(subject));
+
+        // An effect that a remembered cause hides is a signal too, or the incident would cool while the effect lasts.
+        for effect in detected.iter().filter(|found| !is_detected && hides(finding, found)) {
+            let own_nodes = Vec::from_iter(effect.nodes.iter().filter(|node| finding.names(node)).cloned());
+            self.raise_signals(Subject { nodes: &own_nodes, ..effect.subject() }, at);
+        }
+        self.raise_signals(subject, at);
+
         if is_detected {
             let evidence = finding.evidence.first().cloned().unwrap_or_default();
             self.last_detection = Some(Detection { at, evidence });
@@ -190,6 +192,16 @@ impl Entry {
         self.shown_at = at;
         self.absent_rounds = 0;
         self.end = None;
+    }
+
+    /// Notes that the round at `at` shows the subject's keys. A key that the incident has had before keeps its cooling.
+    fn raise_signals(&mut self, subject: Subject<'_>, at: Timestamp) {
+        for mut signal in Signal::all_of(subject, at) {
+            if let Some(index) = self.signals.iter().position(|known| known.has_key_of(&signal)) {
+                signal.cooling = self.signals.swap_remove(index).cooling;
+            }
+            self.signals.push(signal);
+        }
     }
 
     /// For how long the incident has needed an operator, given that it needs one in the round at `at`.
@@ -235,37 +247,38 @@ impl Entry {
         shown_nodes: &[String],
     ) {
         let is_shown = self.is_shown();
-        let is_repaired = self.end.is_some_and(|end| end.is_repaired);
-        let last_shown = self.finding.subject();
 
-        for signal in &mut self.signals {
-            let is_found = is_shown && !is_remembered && signal.is_shown_at(view.at);
-            // A node that has left this incident for another one must not hold back this one's all-clear.
-            let has_moved_on = !signal.is_shown_at(self.shown_at)
-                && signal
-                    .subject()
-                    .nodes
-                    .iter()
-                    .any(|node| shown_nodes.contains(node) && !self.finding.names(node));
-            let status = if is_found {
+        for index in 0..self.signals.len() {
+            let signal = &self.signals[index];
+            let status = if is_shown && !is_remembered && signal.is_shown_at(view.at) {
                 Status::Present
-            } else if has_moved_on {
+            } else if self.has_lost_node_of(signal, shown_nodes) {
                 Status::Absent
             } else {
                 signal.status(view, detected, is_shown)
             };
-
-            // The repair of a crash proves nothing about a fault that survives a restart.
-            let subject = signal.subject();
-            let outlasts_repair =
-                subject.cause.is(Property::SurvivesRestart) && !subject.shares_key(last_shown);
-            let may_flap = subject.cause.may_flap() && (!is_repaired || outlasts_repair);
-            signal.observe(status, may_flap, view.at);
+            let may_flap = signal.subject().cause.may_flap() && !self.repair_covers(signal);
+            self.signals[index].observe(status, may_flap, view.at);
         }
 
         let signs = detected.iter().filter(|found| is_shown && self.is_spell(found));
         let root = signs.min_by_key(|found| found.cause as usize);
         self.flapping.record(root, is_shown && stops_service(&self.finding, view), view.at);
+    }
+
+    /// Whether the signal's node has left this incident for another one. It must not hold back this one's all-clear.
+    fn has_lost_node_of(&self, signal: &Signal, shown_nodes: &[String]) -> bool {
+        let is_elsewhere = |node: &String| shown_nodes.contains(node) && !self.finding.names(node);
+        !signal.is_shown_at(self.shown_at) && signal.subject().nodes.iter().any(is_elsewhere)
+    }
+
+    /// Whether a verified repair has ended the signal's fault. That of a crash proves nothing about a fault that survives
+    /// a restart.
+    fn repair_covers(&self, signal: &Signal) -> bool {
+        let subject = signal.subject();
+        let is_repaired = self.end.is_some_and(|end| end.is_repaired);
+        is_repaired
+            && (subject.shares_key(self.finding.subject()) || !subject.cause.is(Property::SurvivesRestart))
     }
 
     /// Whether a detector's finding is a spell of this incident's fault, which may flap.

@@ -5,7 +5,7 @@ use crate::evidence::cluster_view::{ClusterView, Hearing, NodeView};
 use crate::evidence::report::{ScrapeFailure, seconds_between};
 use crate::fault::cause::{Cause, Place, Property};
 use crate::fault::detail::Detail;
-use crate::fault::finding::{FaultKind, Finding, Severity};
+use crate::fault::finding::{FaultKind, Finding, Severity, overlap};
 
 /// How long a faulty or slow link is blamed for the lack of the measurements that would show it.
 const UNMEASURED_LINK_SECONDS: f64 = 60.0;
@@ -104,14 +104,26 @@ impl Entry {
         }
 
         let is_explained = remembered.cause.explains(found.cause);
-        let is_mild = found.kind == FaultKind::SlowFollower
-            || matches!(found.cause, Cause::RepeatedElections | Cause::DiskLow | Cause::Unknown);
         let is_its_outage = found.cause == Cause::NoLeader && remembered.cause.is(Property::BlocksElection);
-        if (is_explained && is_mild) || is_its_outage {
+        if (is_explained && is_mild(found)) || is_its_outage {
             return false;
         }
         self.bond(found, view).is_some() || (is_explained && remembered.overlaps(found.subject()))
     }
+}
+
+/// Whether a remembered `cause` hides a finding on one of its nodes. The fault then lasts, although only its effect shows.
+pub(super) fn hides(cause: &Finding, found: &Finding) -> bool {
+    found.severity > Severity::Info
+        && cause.cause.explains(found.cause)
+        && is_mild(found)
+        && overlap(&cause.nodes, &found.nodes)
+}
+
+/// Whether the finding is one that a remembered cause may stand above.
+fn is_mild(found: &Finding) -> bool {
+    found.kind == FaultKind::SlowFollower
+        || matches!(found.cause, Cause::RepeatedElections | Cause::DiskLow | Cause::Unknown)
 }
 
 /// Whether a node that reports does not hear the node `name`.
