@@ -265,9 +265,7 @@ fn plans_for_incident<'a>(id: &str, finding: &Finding, plans: &'a [PlanView]) ->
         return Vec::new();
     }
     let present = finding.subject();
-    let is_current =
-        |planned: Subject<'_>| planned.is_about(present) || planned.is_cause_or_effect_of(present);
-    plans.iter().filter(|plan| plan.incident == id && is_current(subject(plan))).collect()
+    plans.iter().filter(|plan| plan.incident == id && subject(plan).is_form_of(present)).collect()
 }
 
 /// The plan that an operator most needs to hear of. In this order, it prefers a plan that was given up, that warns

@@ -302,8 +302,11 @@ impl Recorder {
         let hang_index = self.hang_ended_by(blackout, &finding);
         let blocked_index = self.absent_pods_during(blackout, &finding, view);
         let crash_index = self.newest_record_during(blackout, Cause::Crashed);
-        let stop_index =
-            self.newest_record_during(blackout, Cause::Stopped).filter(|_| finding.cause == Cause::Stopped);
+        let stop_index = if finding.cause == Cause::Stopped {
+            self.newest_record_during(blackout, Cause::Stopped)
+        } else {
+            None
+        };
         let reused_index = blocked_index.or(unreachable_index).or(crash_index).or(stop_index).or(hang_index);
 
         let index = match reused_index {

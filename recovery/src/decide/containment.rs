@@ -190,8 +190,8 @@ pub(super) fn orderly_restart(node: &str, input: &PlanInput<'_>) -> Option<Step>
 /// Whether the observation shows the incident's fault, under this or another name.
 pub(super) fn shows_fault(incident: &Incident, observation: &Observation) -> bool {
     let subject = Subject::new(incident.cause, &incident.nodes);
-    let is_its_fault = |found: Subject<'_>| subject.is_about(found) || subject.is_cause_or_effect_of(found);
-    incident.proof != Proof::Over || observation.findings.iter().any(|found| is_its_fault(found.subject()))
+    incident.proof != Proof::Over
+        || observation.findings.iter().any(|found| subject.is_form_of(found.subject()))
 }
 
 /// Whether a fault with these `signs` is over, and the service is steady enough to do without its containment.

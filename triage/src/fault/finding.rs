@@ -307,7 +307,7 @@ impl Finding {
         Some(project)
     }
 
-    /// Whether somebody must be told of its incident. A red project is for its developers, and so needs no operator.
+    /// Whether somebody must be notified of its incident. A red project is for its developers, and so needs no operator.
     pub(crate) fn needs_person(&self, needs_operator: bool) -> bool {
         needs_operator || self.project().is_some()
     }

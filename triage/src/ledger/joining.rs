@@ -29,9 +29,15 @@ pub(super) enum Bond {
 }
 
 impl Subject<'_> {
+    /// Whether both subjects are forms of one fault: the same one under any name, or a cause and its effect.
+    pub fn is_form_of(self, other: Subject<'_>) -> bool {
+        self.is_about(other) || self.is_cause_or_effect_of(other)
+    }
+
     /// Whether one subject is a cause of the other in the same part of the system, as a slow disk is of a lagging node.
-    pub fn is_cause_or_effect_of(self, other: Subject<'_>) -> bool {
-        let (own, others) = (self.cause, other.cause);
+    fn is_cause_or_effect_of(self, other: Subject<'_>) -> bool {
+        let own = self.cause;
+        let others = other.cause;
         let is_same_part = own.place() == others.place() || own.kind() == others.kind();
 
         // A crash hides a fault that survives the restart, but does not cause it.
@@ -86,7 +92,8 @@ impl LastSeen<'_> {
 
     /// Whether a finding with new keys joins the incident.
     fn is_joined_by(self, finding: &Finding, is_cooling: bool) -> bool {
-        let (known, new) = (self.subject, finding.subject());
+        let known = self.subject;
+        let new = finding.subject();
 
         // A fault that flaps may return in another form. Any other must have begun during the incident.
         let may_be_relapse = is_cooling && known.cause.may_flap() && new.cause.may_flap();
@@ -103,11 +110,7 @@ impl LastSeen<'_> {
             && finding.since <= self.at
             && known.overlaps(new);
 
-        has_spread
-            || is_same_harm_to_work
-            || reveals_vague_cause
-            || known.is_about(new)
-            || known.is_cause_or_effect_of(new)
+        has_spread || is_same_harm_to_work || reveals_vague_cause || known.is_form_of(new)
     }
 }
 
