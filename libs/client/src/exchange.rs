@@ -161,6 +161,7 @@ impl Client {
             (api::CLUSTER, to.member_of.as_deref()),
             (api::relay::FOR_NODE, self.for_node.as_deref()),
             ("traceparent", self.traceparent.as_deref()),
+            ("tracestate", self.traceparent.as_ref().and(self.tracestate.as_deref())),
         ] {
             if let Some(value) = value {
                 builder = builder.header(name, value);

@@ -15,12 +15,13 @@
 use crate::proxy::Proxies;
 use program::input::without_credentials;
 use program::secrets::{Secrets, without_login};
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WantsClientCert, WebPkiServerVerifier};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, OtherError, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, OtherError, RootCertStore,
+    SignatureScheme,
 };
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -383,9 +384,16 @@ impl Access {
         if !secure {
             return Ok(builder);
         }
-        let Some(ca) = &self.ca else { return Ok(builder.tls_certs_only(system_roots()?)) };
-        let trusting = ClientConfig::builder().dangerous().with_custom_certificate_verifier(ca.clone());
-        Ok(builder.tls_backend_preconfigured(trusting.with_no_client_auth()))
+        Ok(builder.tls_backend_preconfigured(self.tls_trust()?.with_no_client_auth()))
+    }
+
+    /// Begins a TLS config that trusts this program's authorities. The caller adds a client certificate, or none.
+    pub fn tls_trust(&self) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, AccessError> {
+        install_crypto();
+        Ok(match &self.ca {
+            Some(ca) => ClientConfig::builder().dangerous().with_custom_certificate_verifier(ca.clone()),
+            None => ClientConfig::builder().with_root_certificates(system_roots()?),
+        })
     }
 
     /// The current token.
@@ -581,17 +589,15 @@ fn read_ca_with(
 }
 
 /// Loads the system's certificate authorities. Fails if there are none.
-fn system_roots() -> Result<Vec<reqwest::Certificate>, AccessError> {
-    let found = rustls_native_certs::load_native_certs();
-    if found.certs.is_empty() {
+fn system_roots() -> Result<RootCertStore, AccessError> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    if roots.is_empty() {
         return Err(AccessError::Client(
             "this system has no certificate authorities to trust; name one with --ca".into(),
         ));
     }
-    let read = |der: &rustls::pki_types::CertificateDer<'_>| {
-        reqwest::Certificate::from_der(der).map_err(|e| AccessError::Client(e.to_string()))
-    };
-    found.certs.iter().map(read).collect()
+    Ok(roots)
 }
 
 #[cfg(test)]

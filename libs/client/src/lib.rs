@@ -120,6 +120,8 @@ pub struct Client {
     waits_for_quorum: bool,
     /// Goes with every request as the header `traceparent`.
     traceparent: Option<Arc<str>>,
+    /// Goes with every request that has a `traceparent`, as the header `tracestate`.
+    tracestate: Option<Arc<str>>,
     /// The value of the header [`api::relay::FOR_NODE`], if a certain member is to answer.
     for_node: Option<Arc<str>>,
 }
@@ -215,6 +217,7 @@ impl Client {
             deadline,
             waits_for_quorum: true,
             traceparent: None,
+            tracestate: None,
             for_node: None,
         })
     }
@@ -232,6 +235,11 @@ impl Client {
     /// Returns a clone that sends this value as the W3C header `traceparent` of its requests.
     pub fn with_traceparent(&self, traceparent: &str) -> Self {
         Client { traceparent: Some(traceparent.into()), ..self.clone() }
+    }
+
+    /// Returns a clone that sends this value as the W3C header `tracestate`, beside its `traceparent`.
+    pub fn with_tracestate(&self, tracestate: &str) -> Self {
+        Client { tracestate: Some(tracestate.into()), ..self.clone() }
     }
 
     /// Returns a client for the single node at `address` (`host:port`), with the same token and certificate

@@ -77,6 +77,21 @@ impl Counts {
         outcomes.map(|(signal, outcome, count)| (signal, outcome, count.load(Ordering::Relaxed))).collect()
     }
 
+    /// Says how many spans have not reached the collector, and why. For a program that has no log, after its shutdown.
+    pub fn lost_spans(&self) -> Option<String> {
+        let traces = Signal::Traces as usize;
+        let count = |outcome: Outcome| self.0.items[traces][outcome as usize].load(Ordering::Relaxed);
+        let unsent = self.0.waiting[traces].load(Ordering::Relaxed) as u64;
+        let lost = count(Outcome::Failed) + count(Outcome::Dropped) + unsent;
+        if lost == 0 {
+            return None;
+        }
+
+        let otherwise = if unsent > 0 { "it did not answer in time" } else { "it did not accept them all" };
+        let why = self.0.failure_reason[traces].lock().clone().unwrap_or_else(|| otherwise.to_owned());
+        Some(format!("{lost} of {} spans did not reach the collector: {why}", lost + count(Outcome::Sent)))
+    }
+
     /// Publishes the counts as the metric [`api::metrics::OTLP_ITEMS`].
     pub fn observe(&self, meter: &Meter) {
         let counts = self.clone();
@@ -144,8 +159,10 @@ impl Counts {
         let was_failing = self.0.failing[signal as usize].swap(failed, Ordering::Relaxed);
         match result {
             Err(error) if !was_failing => {
-                let error =
-                    self.0.failure_reason[signal as usize].lock().take().unwrap_or_else(|| error.to_string());
+                let error = self.0.failure_reason[signal as usize]
+                    .lock()
+                    .clone()
+                    .unwrap_or_else(|| error.to_string());
                 Reason::ExportFailing.about(name).raise(
                     format!("the collector does not take {name}, so they are counted and dropped: {error}"),
                     "Check the OpenTelemetry collector, and the endpoint and headers that lead to it.",
@@ -190,7 +207,7 @@ impl<P: SpanProcessor> SpanProcessor for CountingProcessor<P> {
 
 /// The libraries that the export itself uses. Their log lines are not exported, because each export would cause more of
 /// them.
-const OWN_LIBRARIES: [&str; 6] = ["opentelemetry", "hyper", "reqwest", "h2", "rustls", "tower"];
+const OWN_LIBRARIES: [&str; 7] = ["opentelemetry", "hyper", "reqwest", "h2", "rustls", "tonic", "tower"];
 
 impl<P: LogProcessor> LogProcessor for CountingProcessor<P> {
     fn emit(&self, record: &mut SdkLogRecord, scope: &InstrumentationScope) {

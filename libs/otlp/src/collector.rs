@@ -1,30 +1,21 @@
-//! The HTTP client through which the OpenTelemetry SDK sends its exports to the collector.
+//! Takes each message from the OpenTelemetry SDK, amends it, and delivers it to the collector.
 //!
-//! A *signal* is one kind of exported data: traces, logs or metrics. A *message* is the protobuf body of one request,
-//! with a batch of one signal's data. In a message, a *resource* holds the attributes that describe the sending process.
-//!
-//! Only the SDK's own threads wait for the collector's answers. The requests run on the program's Tokio runtime, with
-//! the HTTP client that the rest of the program uses.
+//! The SDK takes this module for its HTTP client, so an answer that came by gRPC is given to it as an HTTP response. Only the
+//! SDK's own threads wait for the answers. The requests run on the program's Tokio runtime.
 
 use crate::bounded::{Counts, SIGNALS, Signal};
 use crate::ended_series::EndedSeries;
+use crate::exemplars::Exemplars;
+use crate::message::{Message, add_node_label};
+use crate::transport::Transport;
 use async_trait::async_trait;
 use bytes::Bytes;
-use flate2::write::GzEncoder;
-use http::header::{CONTENT_ENCODING, RETRY_AFTER};
+use http::header::RETRY_AFTER;
 use opentelemetry_http::{HttpClient, HttpError, Request, Response};
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTraceServiceRequest, ExportTraceServiceResponse,
-};
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
-use opentelemetry_proto::tonic::metrics::v1::metric::Data;
-use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use parking_lot::Mutex;
 use program::secrets::Secrets;
-use prost::Message;
-use std::io::Write;
+use prost::Message as _;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
@@ -33,8 +24,6 @@ use tokio::runtime::Handle;
 const MAX_PAUSE: Duration = Duration::from_secs(3_600);
 /// The most characters of a refusal that are quoted.
 const MAX_QUOTED_CHARS: usize = 200;
-/// The attribute that names the cluster.
-const CLUSTER_ID: &str = "holdfast.cluster.id";
 
 /// The cluster's id. A node starts to export before it knows this id, and the SDK's resource is created only once.
 /// So the id is added to each message as it is sent.
@@ -43,18 +32,17 @@ pub(crate) type Cluster = Arc<OnceLock<String>>;
 /// Sends the encoded messages of one signal to the collector.
 #[derive(Debug)]
 pub(crate) struct Collector {
-    pub(crate) client: reqwest::Client,
+    pub(crate) transport: Transport,
     pub(crate) runtime: Handle,
     pub(crate) cluster: Cluster,
     /// Receives the reason when a message can't be delivered.
     pub(crate) counts: Counts,
     pub(crate) signal: Signal,
-    /// Messages are compressed here and not by the SDK, because the cluster's id is added to them first.
-    pub(crate) gzip: bool,
     /// The end of the pause that the collector has asked for with `Retry-After`. Until then, messages get status 429
     /// without being sent. The SDK obeys that header for one message only, and would send the next message at once.
     pub(crate) paused_until: Mutex<Option<Instant>>,
     pub(crate) ended_series: Mutex<EndedSeries>,
+    pub(crate) exemplars: Arc<Exemplars>,
 }
 
 #[async_trait]
@@ -81,7 +69,11 @@ impl HttpClient for Collector {
                 self.set_pause(retry_after(refusal));
                 self.record_failure(&url, &describe_refusal(refusal, &secrets));
             }
-            Err(error) => self.record_failure(&url, &format!("failed: {error}")),
+            Err(error) => {
+                // An error of HTTP/2 may quote the collector.
+                let why = api::name::one_line(&secrets.hide(&error.to_string()), 2 * MAX_QUOTED_CHARS);
+                self.record_failure(&url, &format!("failed: {why}"));
+            }
         }
         answer
     }
@@ -96,7 +88,7 @@ impl Collector {
     /// Records why a message to `url` was not delivered, for the log line about the failing export.
     fn record_failure(&self, url: &str, why: &str) {
         let shown = program::input::without_credentials(url);
-        let proxy = client::http::proxy_note(url);
+        let proxy = self.transport.proxy_note(url);
         self.counts.record_failure_reason(self.signal, format!("{shown} {why}{proxy}"));
     }
 
@@ -116,32 +108,21 @@ impl Collector {
         }
     }
 
-    /// Adds the cluster's id, the node's label and the ends of series to a message, compresses it if `gzip` is set, and sends it.
+    /// Adds what the SDK does not know to a message, and sends it.
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let (parts, mut body) = request.into_parts();
+        let (parts, body) = request.into_parts();
+        let mut message = Message::decode(self.signal, body)?;
         if let Some(cluster) = self.cluster.get() {
-            body = with_cluster(self.signal, body, cluster)?;
+            message.add_cluster(cluster);
         }
-        if matches!(self.signal, Signal::Metrics) {
-            let mut message = ExportMetricsServiceRequest::decode(body)?;
-            add_node_label(&mut message);
-            self.ended_series.lock().mark(&mut message);
-            body = message.encode_to_vec().into();
-        }
-
-        let mut headers = parts.headers;
-        if self.gzip {
-            let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
-            encoder.write_all(&body)?;
-            body = encoder.finish()?.into();
-            headers.insert(CONTENT_ENCODING, http::HeaderValue::from_static("gzip"));
+        if let Message::Metrics(metrics) = &mut message {
+            self.exemplars.attach(metrics);
+            add_node_label(metrics);
+            self.ended_series.lock().mark(metrics);
         }
 
-        // The body may have changed, so let the HTTP client compute its length.
-        headers.remove(http::header::CONTENT_LENGTH);
-        let request = self.client.request(parts.method, parts.uri.to_string()).headers(headers).body(body);
-        let answer = self.runtime.spawn(fetch_response(request)).await?;
-        answer.map_err(|error| program::error_chain(&error.without_url()).into())
+        let delivery = self.transport.prepare(message, parts.headers)?;
+        Ok(self.runtime.spawn(delivery).await??)
     }
 }
 
@@ -149,7 +130,10 @@ impl Collector {
 fn describe_refusal(refusal: &Response<Bytes>, secrets: &Secrets) -> String {
     let body = secrets.hide(&String::from_utf8_lossy(refusal.body()));
     let explanation: String = body.chars().take(MAX_QUOTED_CHARS).collect();
-    format!("answered {}: {explanation:?}", refusal.status())
+    match refusal.extensions().get::<tonic::Code>() {
+        Some(code) => format!("answered {code:?} by gRPC: {explanation:?}"),
+        None => format!("answered {}: {explanation:?}", refusal.status()),
+    }
 }
 
 /// The parts of the URL and the headers that come from the config. They may be secret, and a collector's error may
@@ -170,122 +154,8 @@ fn secrets_of(request: &Request<Bytes>) -> Secrets {
     secrets
 }
 
-/// Sends a request, and returns the response with only the start of its body.
-async fn fetch_response(request: reqwest::RequestBuilder) -> reqwest::Result<Response<Bytes>> {
-    let answer = request.send().await?;
-    let status = answer.status();
-    let headers = answer.headers().clone();
-    let mut response = Response::new(client::body::excerpt(answer).await.into());
-    *response.status_mut() = status;
-    *response.headers_mut() = headers;
-    Ok(response)
-}
-
 /// Reads the header `Retry-After`, which holds either seconds or a date.
 fn retry_after(answer: &Response<Bytes>) -> Option<Duration> {
     let text = answer.headers().get(RETRY_AFTER)?.to_str().ok()?;
     program::retry_after::parse(text, jiff::Timestamp::now())
-}
-
-/// Adds the cluster's id to the attributes of a message's resources, unless the user has set one.
-fn with_cluster(signal: Signal, body: Bytes, cluster: &str) -> Result<Bytes, prost::DecodeError> {
-    let add = |resource: &mut Option<Resource>| {
-        let value = AnyValue { value: Some(any_value::Value::StringValue(cluster.to_owned())) };
-        let attribute = KeyValue { key: CLUSTER_ID.to_owned(), value: Some(value), ..KeyValue::default() };
-        let attributes = &mut resource.get_or_insert_with(Resource::default).attributes;
-        if attributes.iter().all(|attribute| attribute.key != CLUSTER_ID) {
-            attributes.push(attribute);
-        }
-    };
-
-    let encoded = match signal {
-        Signal::Traces => {
-            let mut message = ExportTraceServiceRequest::decode(body)?;
-            message.resource_spans.iter_mut().for_each(|group| add(&mut group.resource));
-            message.encode_to_vec()
-        }
-        Signal::Logs => {
-            let mut message = ExportLogsServiceRequest::decode(body)?;
-            message.resource_logs.iter_mut().for_each(|group| add(&mut group.resource));
-            message.encode_to_vec()
-        }
-        Signal::Metrics => {
-            let mut message = ExportMetricsServiceRequest::decode(body)?;
-            message.resource_metrics.iter_mut().for_each(|group| add(&mut group.resource));
-            message.encode_to_vec()
-        }
-    };
-    Ok(encoded.into())
-}
-
-/// Adds the label `node` to each of a coordinator's data points, as on `/metrics`. The alert rules need it, and
-/// Prometheus does not turn a resource's attributes into labels.
-fn add_node_label(message: &mut ExportMetricsServiceRequest) {
-    for group in &mut message.resource_metrics {
-        let mut attributes = group.resource.iter().flat_map(|resource| &resource.attributes);
-        let Some(id) = attributes.find(|attribute| attribute.key == "holdfast.node.id") else { continue };
-        let label = KeyValue { key: "node".to_owned(), ..id.clone() };
-        let add = |labels: &mut Vec<KeyValue>| labels.push(label.clone());
-        for metric in group.scope_metrics.iter_mut().flat_map(|scope| &mut scope.metrics) {
-            match &mut metric.data {
-                Some(Data::Gauge(all)) => all.data_points.iter_mut().for_each(|it| add(&mut it.attributes)),
-                Some(Data::Sum(all)) => all.data_points.iter_mut().for_each(|it| add(&mut it.attributes)),
-                Some(Data::Histogram(all)) => {
-                    all.data_points.iter_mut().for_each(|it| add(&mut it.attributes))
-                }
-                _ => {}
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
-
-    #[test]
-    fn the_points_of_a_coordinator_name_their_node() {
-        use opentelemetry_proto::tonic::metrics::v1::{
-            Gauge, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics,
-        };
-        let named = |key: &str| {
-            let value = Some(AnyValue { value: Some(any_value::Value::StringValue("node-1".into())) });
-            vec![KeyValue { key: key.into(), value, ..KeyValue::default() }]
-        };
-        let message = |of_resource: &str, attributes: Vec<KeyValue>| {
-            let data_points = vec![NumberDataPoint { attributes, ..Default::default() }];
-            let metrics =
-                vec![Metric { data: Some(Data::Gauge(Gauge { data_points })), ..Default::default() }];
-            let resource_metrics = vec![ResourceMetrics {
-                resource: Some(Resource { attributes: named(of_resource), ..Default::default() }),
-                scope_metrics: vec![ScopeMetrics { metrics, ..Default::default() }],
-                ..Default::default()
-            }];
-            ExportMetricsServiceRequest { resource_metrics }
-        };
-        for (key, labels) in [("holdfast.node.id", named("node")), ("host.name", Vec::new())] {
-            let mut labelled = message(key, Vec::new());
-            add_node_label(&mut labelled);
-            assert_eq!(labelled, message(key, labels));
-        }
-    }
-
-    #[test]
-    fn the_cluster_is_named_in_every_message() {
-        let spans = ResourceSpans { resource: None, ..ResourceSpans::default() };
-        let message = ExportTraceServiceRequest { resource_spans: vec![spans.clone(), spans] };
-        let sent = with_cluster(Signal::Traces, message.encode_to_vec().into(), "c-1").unwrap();
-        let sent = with_cluster(Signal::Traces, sent, "an id that is already there stays").unwrap();
-        let read = ExportTraceServiceRequest::decode(sent).unwrap();
-        assert_eq!(read.resource_spans.len(), 2);
-        for group in read.resource_spans {
-            let attributes = group.resource.unwrap().attributes;
-            let [attribute] = attributes.as_slice() else { panic!("{attributes:?}") };
-            assert_eq!(attribute.key, CLUSTER_ID);
-            let value = attribute.value.clone().unwrap().value.unwrap();
-            assert_eq!(value, any_value::Value::StringValue("c-1".into()));
-        }
-        assert!(with_cluster(Signal::Logs, Bytes::from_static(b"\xff\xff"), "c-1").is_err());
-    }
 }

@@ -21,6 +21,8 @@ pub const TRACEPARENT: &str = "traceparent";
 pub const TRACESTATE: &str = "tracestate";
 /// The environment variable that names the parent span to a child process.
 pub const TRACEPARENT_VARIABLE: &str = "TRACEPARENT";
+/// The environment variable that goes with it, as the header `tracestate` does.
+pub const TRACESTATE_VARIABLE: &str = "TRACESTATE";
 /// The number of hexadecimal digits in each field of a `traceparent`: version, trace id, span id and flags.
 const FIELD_DIGITS: [usize; 4] = [2, 32, 16, 2];
 
@@ -45,6 +47,15 @@ pub fn parse(text: &str) -> Option<SpanContext> {
     Some(caller.span().span_context().clone()).filter(SpanContext::is_valid)
 }
 
+/// The span that this process was started in, by `TRACEPARENT` and `TRACESTATE`. A malformed state is left out.
+pub fn of_caller() -> Option<SpanContext> {
+    let parent = parse(&std::env::var(TRACEPARENT_VARIABLE).ok()?)?;
+    let state = std::env::var(TRACESTATE_VARIABLE).unwrap_or_default();
+    let is_header = http::HeaderValue::from_str(&state).is_ok();
+    let state = if is_header { state.trim().parse().unwrap_or_default() } else { TraceState::NONE };
+    Some(SpanContext::new(parent.trace_id(), parent.span_id(), parent.trace_flags(), true, state))
+}
+
 impl Context {
     /// The `traceparent` header that names this span to the next process. It has version 0 and the flag "sampled".
     pub fn traceparent(&self) -> String {
@@ -62,7 +73,11 @@ impl Context {
 
     /// Converts to the SDK's type. `remote` says whether the span belongs to another process.
     pub(crate) fn span_context(self, remote: bool) -> SpanContext {
-        SpanContext::new(self.trace, self.span, TraceFlags::SAMPLED, remote, TraceState::NONE)
+        self.span_context_with(remote, TraceState::NONE)
+    }
+
+    pub(crate) fn span_context_with(self, remote: bool, state: TraceState) -> SpanContext {
+        SpanContext::new(self.trace, self.span, TraceFlags::SAMPLED, remote, state)
     }
 
     /// Returns a copy of `base` in which this span is the current span.

@@ -23,8 +23,30 @@ type Labels = Vec<Vec<u8>>;
 struct Known {
     /// The metric without its points.
     metric: Metric,
-    /// The last point of each series, and whether the last message has ended that series.
-    points: BTreeMap<Labels, (NumberDataPoint, bool)>,
+    series: BTreeMap<Labels, Series>,
+}
+
+#[derive(Debug)]
+struct Series {
+    last_point: NumberDataPoint,
+    /// Whether the last message lacked the series.
+    has_ended: bool,
+}
+
+impl Known {
+    /// The markers for the ended series, at this time. A marker keeps the last value, for a receiver that ignores the flag.
+    fn markers(&mut self, now_ns: u64) -> Vec<NumberDataPoint> {
+        let age =
+            |series: &Series| Duration::from_nanos(now_ns.saturating_sub(series.last_point.time_unix_nano));
+        self.series.retain(|_, series| !series.has_ended || age(series) < MAX_AGE);
+
+        let marker = |series: &Series| NumberDataPoint {
+            time_unix_nano: now_ns,
+            flags: NO_RECORDED_VALUE,
+            ..series.last_point.clone()
+        };
+        self.series.values().filter(|series| series.has_ended).map(marker).collect()
+    }
 }
 
 /// The series that one meter provider has pushed, by the metric's name.
@@ -40,18 +62,7 @@ impl EndedSeries {
         let Some(now_ns) = now_ns else { return };
 
         for (name, known) in &mut self.0 {
-            let is_recent = |point: &NumberDataPoint| {
-                Duration::from_nanos(now_ns.saturating_sub(point.time_unix_nano)) < MAX_AGE
-            };
-            known.points.retain(|_, (point, has_ended)| !*has_ended || is_recent(point));
-
-            // A marker keeps the last value, for a receiver that ignores the flag.
-            let ended = known.points.values().filter(|(_, has_ended)| *has_ended);
-            let markers = Vec::from_iter(ended.map(|(point, _)| NumberDataPoint {
-                time_unix_nano: now_ns,
-                flags: NO_RECORDED_VALUE,
-                ..point.clone()
-            }));
+            let markers = known.markers(now_ns);
             if markers.is_empty() {
                 continue;
             }
@@ -70,14 +81,14 @@ impl EndedSeries {
     /// Notes that the collector has accepted the last message, with its markers.
     pub(crate) fn delivered(&mut self) {
         for known in self.0.values_mut() {
-            known.points.retain(|_, (_, has_ended)| !*has_ended);
+            known.series.retain(|_, series| !series.has_ended);
         }
     }
 
     /// Remembers a message's points, and counts all other series as ended. Returns the time of its newest point.
     fn record<'a>(&mut self, metrics: impl Iterator<Item = &'a mut Metric>) -> Option<u64> {
-        for (_, has_ended) in self.0.values_mut().flat_map(|known| known.points.values_mut()) {
-            *has_ended = true;
+        for series in self.0.values_mut().flat_map(|known| known.series.values_mut()) {
+            series.has_ended = true;
         }
 
         let mut newest_ns = None;
@@ -86,11 +97,11 @@ impl EndedSeries {
             let known = self
                 .0
                 .entry(metric.name.clone())
-                .or_insert_with(|| Known { metric: metric.clone(), points: BTreeMap::new() });
+                .or_insert_with(|| Known { metric: metric.clone(), series: BTreeMap::new() });
             for point in &points {
                 let mut labels = Vec::from_iter(point.attributes.iter().map(Message::encode_to_vec));
                 labels.sort();
-                known.points.insert(labels, (point.clone(), false));
+                known.series.insert(labels, Series { last_point: point.clone(), has_ended: false });
                 newest_ns = newest_ns.max(Some(point.time_unix_nano));
             }
             if let Some(emptied) = points_of(metric) {

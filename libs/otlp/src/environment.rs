@@ -2,7 +2,7 @@
 //!
 //! The SDK itself reads the headers, the span limits and the temporality. This module only checks those variables,
 //! because the SDK ignores a bad value silently. This module reads all other variables, either because they apply to
-//! our own HTTP client, queues and sampling, or because the SDK departs from the specification (it doesn't decode
+//! our own transport, queues and sampling, or because the SDK departs from the specification (it doesn't decode
 //! resource attributes).
 //!
 //! A *signal* is one kind of exported data: traces, logs or metrics. An exporter's option can be set by the *common*
@@ -10,14 +10,16 @@
 //! `OTEL_EXPORTER_OTLP_LOGS_TIMEOUT`. The signal's own variable takes precedence.
 
 use crate::bounded::{SIGNALS, Signal};
+use crate::client_certificate::ClientCertificate;
 use crate::sampler::Sampler;
 use crate::settings::{
-    Batching, Destination, ENDPOINT_VARIABLE, INTERVAL_VARIABLE, METRICS_INTERVAL_SECONDS, RATIO_VARIABLE,
-    SAMPLER_VARIABLE, Settings, check_endpoint, is_header, is_url,
+    Batching, Destination, ENDPOINT_VARIABLE, INTERVAL_VARIABLE, METRICS_INTERVAL_SECONDS, Protocol,
+    RATIO_VARIABLE, SAMPLER_VARIABLE, Settings, check_endpoint, is_header, is_url,
 };
 use crate::variables::Variables;
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest time that a variable may set.
@@ -26,6 +28,9 @@ const MAX_MS: u32 = i32::MAX as u32;
 const MAX_QUEUE: u32 = 1_000_000;
 /// How long the collector may take to answer, unless a variable sets the time.
 const TIMEOUT_MS: u32 = 10_000;
+/// OTLP's standard ports.
+const GRPC_PORT: u16 = 4317;
+const HTTP_PORT: u16 = 4318;
 /// Why an endpoint variable is ignored when the [`Preset`] overrides it.
 const ENDPOINT_IS_PRESET: &str = "`otlp_endpoint` is set";
 
@@ -73,7 +78,7 @@ fn read_settings(variables: &mut Variables<'_>, preset: &Preset) -> Option<Setti
 
     let sampler = read_sampler(variables, preset);
     let mut destinations = [Signal::Traces, Signal::Logs, Signal::Metrics]
-        .map(|signal| read_destination(variables, signal, addresses.by_signal[signal as usize].clone()));
+        .map(|signal| read_destination(variables, signal, addresses.by_signal[signal as usize].as_ref()));
     if sampler == Sampler::ALWAYS_OFF {
         destinations[Signal::Traces as usize] = None;
     }
@@ -102,11 +107,47 @@ fn read_settings(variables: &mut Variables<'_>, preset: &Preset) -> Option<Setti
 struct Addresses {
     /// The collector's base address, such as `http://collector:4318`.
     base: Option<String>,
-    /// Each signal's full URL, in the order of [`SIGNALS`]. It is `None` for a signal that is not exported.
-    by_signal: [Option<String>; 3],
+    /// In the order of [`SIGNALS`]. It is `None` for a signal that is not exported.
+    by_signal: [Option<Address>; 3],
 }
 
-/// Reads where each signal is sent: to the URL in its own variable, or else to a path below the base address. The base
+/// The address that one signal is sent to, by where it was set.
+enum Address {
+    /// The signal's own variable.
+    Own(String),
+    /// The common variable.
+    Common(String),
+    /// The config's key, in place of the variables.
+    Preset(String),
+}
+
+impl Address {
+    fn as_str(&self) -> &str {
+        let (Address::Own(url) | Address::Common(url) | Address::Preset(url)) = self;
+        url.trim()
+    }
+
+    /// Whether gRPC may be spoken there. The protocol's variable is often set for a whole machine, and then says nothing
+    /// about an address that is plainly one for HTTP, or that the config has set.
+    fn may_serve_grpc(&self) -> bool {
+        let Ok(url) = self.as_str().parse::<http::Uri>() else { return false };
+        let is_grpc_port = match self {
+            Address::Preset(_) => url.port_u16() == Some(GRPC_PORT),
+            Address::Own(_) | Address::Common(_) => url.port_u16() != Some(HTTP_PORT),
+        };
+        is_grpc_port && url.path() == "/"
+    }
+
+    /// The URL to send to. By HTTP, each signal has its own path below a base address.
+    fn url(&self, signal: Signal, protocol: Protocol) -> String {
+        if protocol == Protocol::Grpc || matches!(self, Address::Own(_)) {
+            return self.as_str().to_owned();
+        }
+        format!("{}/v1/{}", self.as_str().trim_end_matches('/'), SIGNALS[signal as usize])
+    }
+}
+
+/// Reads where each signal is sent: to the URL in its own variable, or else to the base address. The base
 /// address comes from the preset, or else from the common variable.
 fn read_addresses(variables: &mut Variables<'_>, preset: &Preset) -> Addresses {
     let expected = "a base address such as http://collector:4318, without user, query or a signal's path";
@@ -121,16 +162,11 @@ fn read_addresses(variables: &mut Variables<'_>, preset: &Preset) -> Addresses {
     let base = preset.endpoint.clone().or(common_url);
 
     let by_signal = SIGNALS.map(|signal| {
-        let own_url = read_own_endpoint(variables, signal, preset_overrides);
-        let url = own_url.or_else(|| base.as_deref().map(|base| url_below(base, signal)));
-        apply_exporter_variable(variables, signal, url)
+        let own = read_own_endpoint(variables, signal, preset_overrides).map(Address::Own);
+        let shared = base.clone().map(if preset_overrides { Address::Preset } else { Address::Common });
+        apply_exporter_variable(variables, signal, own.or(shared))
     });
     Addresses { base, by_signal }
-}
-
-/// The standard URL of a signal at the collector with the address `base`.
-fn url_below(base: &str, signal: &str) -> String {
-    format!("{}/v1/{signal}", base.trim().trim_end_matches('/'))
 }
 
 /// Reads a signal's own endpoint variable. If the preset overrides it, the variable gets a warning and counts as unset.
@@ -150,8 +186,8 @@ fn read_own_endpoint(variables: &mut Variables<'_>, signal: &str, preset_overrid
 fn apply_exporter_variable(
     variables: &mut Variables<'_>,
     signal: &str,
-    url: Option<String>,
-) -> Option<String> {
+    url: Option<Address>,
+) -> Option<Address> {
     let name = format!("OTEL_{}_EXPORTER", signal.to_uppercase());
     if url.is_none() {
         if variables.get(&name).is_some_and(|exporter| exporter.eq_ignore_ascii_case("otlp")) {
@@ -164,26 +200,27 @@ fn apply_exporter_variable(
     if is_turned_off { None } else { url }
 }
 
-/// Reads the URL in the variable `name`. Returns `None` if it is unset, is invalid, or leads to a gRPC port.
+/// Reads the URL in the variable `name`. Returns `None` if it is unset or invalid.
 fn read_endpoint(
     variables: &mut Variables<'_>,
     name: &str,
     expected: &str,
     is_valid: fn(&str) -> bool,
 ) -> Option<String> {
-    let url = variables.parse(name, expected, |url| is_valid(url).then_some(url))?;
-    let protocol = variables.get(&name.replace("ENDPOINT", "PROTOCOL"));
-    let protocol = protocol.or_else(|| variables.get("OTEL_EXPORTER_OTLP_PROTOCOL"));
-    // Ignore the endpoint only if the protocol is gRPC and the port is gRPC's standard one. On another port, a gateway
-    // may serve HTTP too.
-    if protocol.is_some_and(|name| name.eq_ignore_ascii_case("grpc"))
-        && url.trim_end_matches('/').ends_with(":4317")
-    {
-        variables
-            .ignore(name, "Holdfast does not export by gRPC; use the collector's HTTP port, usually 4318");
-        return None;
-    }
-    Some(url.to_owned())
+    // For gRPC, the specification also allows `host:port`. That means TLS, unless a variable says that it is insecure.
+    let mut is_set_to = |option: &str, wanted: &str| {
+        let own = variables.get(&name.replace("ENDPOINT", option));
+        let value = own.or(variables.get(&format!("OTEL_EXPORTER_OTLP_{option}")));
+        value.is_some_and(|value| value.eq_ignore_ascii_case(wanted))
+    };
+    let is_grpc = is_set_to("PROTOCOL", "grpc");
+    let scheme = if is_set_to("INSECURE", "true") { "http" } else { "https" };
+
+    variables.parse(name, expected, |given| {
+        let url =
+            if is_grpc && !given.contains('/') { format!("{scheme}://{given}") } else { given.to_owned() };
+        is_valid(&url).then_some(url)
+    })
 }
 
 /// The names of the two variables for an exporter's option: the signal's own, and the common one.
@@ -208,20 +245,20 @@ fn read_option<'a, T>(
     own_value.or(common_value)
 }
 
-/// Reads how one signal is sent. Returns `None` if it has no `url`, but checks its variables even then.
+/// Reads how one signal is sent. Returns `None` if it has no `address`, but checks its variables even then.
 fn read_destination(
     variables: &mut Variables<'_>,
     signal: Signal,
-    url: Option<String>,
+    address: Option<&Address>,
 ) -> Option<Destination> {
-    // The protocol and the headers are read only for their warnings.
-    for name in option_variables(signal, "PROTOCOL") {
-        check_protocol(variables, &name);
-    }
+    // These are read here only for their warnings.
+    read_option(variables, signal, "INSECURE", |variables, name| variables.word(name, &["true", "false"]));
     for name in option_variables(signal, "HEADERS") {
         check_headers(variables, &name);
     }
 
+    let protocol = read_protocol(variables, signal, address);
+    let client_certificate = read_client_certificate(variables, signal);
     let compression = read_option(variables, signal, "COMPRESSION", |variables, name| {
         variables.word(name, &["gzip", "none"])
     });
@@ -243,8 +280,10 @@ fn read_destination(
         Some(ms) => ms,
     };
     Some(Destination {
-        url: url?,
+        url: address?.url(signal, protocol),
+        protocol,
         ca,
+        client_certificate,
         gzip: compression == Some("gzip"),
         timeout: millis(timeout_ms),
         batching,
@@ -262,11 +301,45 @@ fn read_certificate_path(variables: &mut Variables<'_>, name: &str) -> Option<Pa
     Some(path)
 }
 
-/// Warns if the variable `name` asks for a protocol that Holdfast does not export with.
-fn check_protocol(variables: &mut Variables<'_>, name: &str) {
-    let expected = "http/protobuf, the only protocol that Holdfast exports with; \
-        the endpoint must be the collector's HTTP port, usually 4318";
-    variables.parse(name, expected, |protocol| protocol.eq_ignore_ascii_case("http/protobuf").then_some(()));
+/// Reads the protocol for a signal's address. It is HTTP unless a variable asks for gRPC.
+fn read_protocol(variables: &mut Variables<'_>, signal: Signal, address: Option<&Address>) -> Protocol {
+    let asked = read_option(variables, signal, "PROTOCOL", |variables, name| {
+        Some((name.to_owned(), variables.word(name, &["http/protobuf", "grpc"])?))
+    });
+    let Some((name, "grpc")) = asked else { return Protocol::Http };
+
+    if address.is_none_or(Address::may_serve_grpc) {
+        return Protocol::Grpc;
+    }
+    let why = format!(
+        "the endpoint is one for HTTP; for gRPC, give one without a path, usually on port {GRPC_PORT}"
+    );
+    variables.ignore(&name, &why);
+    Protocol::Http
+}
+
+/// Reads the certificate and the key that are shown to the collector. If either is missing or unusable, a variable gets a
+/// warning, and no certificate is shown.
+fn read_client_certificate(variables: &mut Variables<'_>, signal: Signal) -> Option<Arc<ClientCertificate>> {
+    let [certificate, key] = ["CLIENT_CERTIFICATE", "CLIENT_KEY"].map(|option| {
+        read_option(variables, signal, option, |variables, name| {
+            Some((name.to_owned(), PathBuf::from(variables.get(name)?)))
+        })
+    });
+
+    let (name, why) = match (certificate, key) {
+        (None, None) => return None,
+        (Some((name, _)), None) => (name, "it needs OTEL_EXPORTER_OTLP_CLIENT_KEY".to_owned()),
+        (None, Some((name, _))) => (name, "it needs OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE".to_owned()),
+        (Some((name, certificate_path)), Some((_, key_path))) => {
+            match ClientCertificate::load(certificate_path, key_path) {
+                Ok(certificate) => return Some(Arc::new(certificate)),
+                Err(why) => (name, why),
+            }
+        }
+    };
+    variables.ignore(&name, &why);
+    None
 }
 
 /// Warns if the headers in the variable `name` would not work as intended.
@@ -411,6 +484,8 @@ pub(crate) mod tests {
             "EXPORTER_OTLP_LOGS_HEADERS= EXPORTER_OTLP_HEADERS=a=secret",
             "EXPORTER_OTLP_CERTIFICATE=/nowhere",
             "EXPORTER_OTLP_CLIENT_KEY=/key",
+            "EXPORTER_OTLP_CLIENT_CERTIFICATE=/nowhere EXPORTER_OTLP_CLIENT_KEY=/key",
+            "EXPORTER_OTLP_INSECURE=yes",
             "EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=often",
             "EXPORTER_OTLP_ENDPIONT=http://c",
         ] {
@@ -436,7 +511,7 @@ pub(crate) mod tests {
     #[test]
     fn without_a_usable_endpoint_nothing_is_exported() {
         for endpoint in
-            ["c:4317", "grpc://c:4317", "unix:///run/otel", "http://c:4317 EXPORTER_OTLP_PROTOCOL=GRPC"]
+            ["c:4317", "grpc://c:4317", "unix:///run/otel", "unix:///run/otel EXPORTER_OTLP_PROTOCOL=GRPC"]
         {
             let read = read(&format!("EXPORTER_OTLP_ENDPOINT={endpoint}"));
             assert!(read.settings.is_none() && read.ignored.contains_key(ENDPOINT_VARIABLE), "{endpoint}");
@@ -453,6 +528,33 @@ pub(crate) mod tests {
             "EXPORTER_OTLP_ENDPOINT=http://p/api/v1/otlp LOGS_EXPORTER=none TRACES_SAMPLER=always_off",
         );
         assert_eq!(urls(&metrics), [None, None, Some("http://p/api/v1/otlp/v1/metrics")]);
+    }
+
+    #[test]
+    fn grpc_is_spoken_unless_the_address_is_one_for_http() {
+        use Protocol::{Grpc, Http};
+        for (variables, preset, url, protocol) in [
+            ("EXPORTER_OTLP_ENDPOINT=http://c:4317", None, "http://c:4317", Grpc),
+            ("EXPORTER_OTLP_ENDPOINT=https://c/", None, "https://c/", Grpc),
+            ("EXPORTER_OTLP_ENDPOINT=c:4317", None, "https://c:4317", Grpc),
+            ("EXPORTER_OTLP_TRACES_ENDPOINT=c:4317 EXPORTER_OTLP_INSECURE=true", None, "http://c:4317", Grpc),
+            (
+                "EXPORTER_OTLP_ENDPOINT=http://c:1 EXPORTER_OTLP_TRACES_PROTOCOL=http/protobuf",
+                None,
+                "http://c:1/v1/traces",
+                Http,
+            ),
+            ("EXPORTER_OTLP_ENDPOINT=http://c:4318", None, "http://c:4318/v1/traces", Http),
+            ("EXPORTER_OTLP_ENDPOINT=https://c/otlp", None, "https://c/otlp/v1/traces", Http),
+            ("EXPORTER_OTLP_TRACES_ENDPOINT=https://c/v1/traces", None, "https://c/v1/traces", Http),
+            ("", Some("https://own"), "https://own/v1/traces", Http),
+            ("", Some("http://own:4317"), "http://own:4317", Grpc),
+        ] {
+            let preset = Preset { endpoint: preset.map(str::to_owned), ..Preset::default() };
+            let read = read_with(&format!("EXPORTER_OTLP_PROTOCOL=grpc {variables}"), &preset);
+            let [Some(traces), ..] = read.settings.unwrap().destinations else { panic!("{variables}") };
+            assert_eq!((traces.url.as_str(), traces.protocol), (url, protocol), "{variables}");
+        }
     }
 
     #[test]

@@ -2,10 +2,14 @@
 
 use crate::bounded::{CountingExporter, CountingProcessor, Counts, Signal};
 use crate::collector::{Cluster, Collector};
+use crate::context::Context;
 use crate::environment::{Environment, Preset};
+use crate::exemplars::Exemplars;
 use crate::origin::Origin;
 use crate::settings::{Batching, Destination, Settings};
 use crate::tracer::Tracer;
+use crate::transport::Transport;
+use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Meter, MeterProvider, NoopMeterProvider};
 use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
 use opentelemetry_otlp::{LogExporter, MetricExporter, SpanExporter, WithExportConfig, WithHttpConfig};
@@ -17,16 +21,13 @@ use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How long connecting to the collector may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// Why the export can't be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     /// The settings are invalid.
     #[error(transparent)]
     Settings(#[from] crate::settings::SettingsError),
-    /// The HTTP client for the collector can't be created.
+    /// The client for the collector can't be created.
     #[error("the client for the collector can't be made: {0}")]
     Client(String),
     /// The exporter of a signal can't be made.
@@ -63,6 +64,7 @@ struct ActiveExport {
     logs: Option<SdkLoggerProvider>,
     /// The cluster's id, once it is known.
     cluster: Cluster,
+    exemplars: Arc<Exemplars>,
     /// The meter providers that [`Export::shutdown`] must shut down.
     providers: Mutex<Vec<SdkMeterProvider>>,
 }
@@ -82,8 +84,15 @@ impl Export {
         let resource = origin.resource(&settings.attributes);
         let cluster = Cluster::default();
         let runtime = tokio::runtime::Handle::current();
-        let mut active =
-            ActiveExport { settings, resource, runtime, logs: None, cluster, providers: Mutex::default() };
+        let mut active = ActiveExport {
+            settings,
+            resource,
+            runtime,
+            logs: None,
+            cluster,
+            exemplars: Arc::default(),
+            providers: Mutex::default(),
+        };
         let [traces, logs, _] = &active.settings.destinations;
         let tracer = traces.as_ref().map(|to| active.tracer(to, &counts)).transpose()?.unwrap_or_default();
         active.logs = logs.as_ref().map(|to| active.logger(to, &counts)).transpose()?;
@@ -149,6 +158,13 @@ impl Export {
         }
     }
 
+    /// Offers an observation of a histogram, made in this `span`, as an exemplar for the next push of metrics.
+    pub fn offer_exemplar(&self, metric: &'static str, attributes: &[KeyValue], value: f64, span: Context) {
+        if let Some(active) = self.active.as_ref().filter(|_| self.takes_metrics()) {
+            active.exemplars.offer(metric, attributes, value, span);
+        }
+    }
+
     /// Sets `holdfast.cluster.id` for everything that is sent from now on.
     pub fn cluster_is(&self, cluster_id: &str) {
         if let Some(active) = &self.active {
@@ -201,18 +217,23 @@ impl ActiveExport {
     where
         B: WithExportConfig + WithHttpConfig,
     {
+        let _within_runtime = self.runtime.enter();
         let collector = Collector {
             signal,
-            gzip: to.gzip,
-            client: http_client(&self.settings, to)?,
+            transport: Transport::to(to, self.settings.ca.as_deref())?,
             runtime: self.runtime.clone(),
             cluster: Arc::clone(&self.cluster),
             counts: counts.clone(),
             paused_until: Mutex::default(),
             ended_series: Mutex::default(),
+            exemplars: Arc::clone(&self.exemplars),
         };
         let builder = builder.with_http_client(collector).with_headers(self.settings.headers.clone());
-        Ok(builder.with_endpoint(&to.url).with_timeout(to.timeout))
+        // The SDK always hands over protobuf for HTTP, whichever protocol the transport speaks.
+        Ok(builder
+            .with_protocol(opentelemetry_otlp::Protocol::HttpBinary)
+            .with_endpoint(&to.url)
+            .with_timeout(to.timeout))
     }
 
     /// Builds the pipeline for spans: the limit on waiting items, the batching, and the exporter.
@@ -270,22 +291,6 @@ fn exporter_error(signal: &'static str, error: &dyn std::error::Error) -> Export
     ExportError::Exporter { signal, why: program::error_chain(error) }
 }
 
-/// Builds the HTTP client for one signal's destination.
-fn http_client(settings: &Settings, to: &Destination) -> Result<reqwest::Client, ExportError> {
-    let client_error = |why: &dyn std::error::Error| ExportError::Client(program::error_chain(why));
-    let access = client::http::Access::load(None, None, settings.ca.as_deref().or(to.ca.as_deref()))
-        .map_err(|e| client_error(&e))?;
-    let builder =
-        access.builder(to.url.to_ascii_lowercase().starts_with("https://")).map_err(|e| client_error(&e))?;
-    builder
-        .connect_timeout(CONNECT_TIMEOUT)
-        .timeout(to.timeout)
-        .tcp_nodelay(true)
-        .redirect(reqwest::redirect::Policy::none())
-        .build()
-        .map_err(|e| client_error(&e))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -309,30 +314,38 @@ mod tests {
     /// Nothing listens there: a span is counted as failed, and shutdown is not held up.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_collector_that_is_down_holds_up_nobody() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let endpoint = format!("http://{}", listener.local_addr().unwrap());
-        drop(listener);
-        let asked = read(&format!("EXPORTER_OTLP_TRACES_ENDPOINT={endpoint} TRACES_SAMPLER_ARG=1"));
-        let export = Export::start(asked.settings, &origin()).unwrap();
-        let parent = export.tracer().accept(None, true).unwrap();
-        drop(export.tracer().span("lost", SpanKind::Internal, parent));
-        let begun = Instant::now();
-        export.shutdown(Duration::from_secs(20)).await;
-        assert!(begun.elapsed() < Duration::from_secs(20));
-        let failed = export.counts().read().into_iter().find(|(s, o, _)| (*s, *o) == ("traces", "failed"));
-        assert_eq!(failed, Some(("traces", "failed", 1)));
+        for protocol in ["http/protobuf", "grpc"] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let endpoint = format!("http://{}", listener.local_addr().unwrap());
+            drop(listener);
+            let asked =
+                read(&format!("EXPORTER_OTLP_TRACES_ENDPOINT={endpoint} EXPORTER_OTLP_PROTOCOL={protocol}"));
+            let export = Export::start(asked.settings, &origin()).unwrap();
+            drop(export.tracer().begin_rare("lost"));
+            let begun = Instant::now();
+            export.shutdown(Duration::from_secs(20)).await;
+
+            assert!(begun.elapsed() < Duration::from_secs(20));
+            assert_eq!(export.counts().read()[1], ("traces", "failed", 1));
+            let loss = export.counts().lost_spans().unwrap();
+            assert!(loss.contains(&endpoint) && loss.contains("Connection refused"), "{loss}");
+        }
     }
 
     /// With the default timeout, the span would still be on its way when the shutdown gives up.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_silent_collector_is_given_up_after_the_timeout() {
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = silent.local_addr().unwrap();
-        let asked = read(&format!("EXPORTER_OTLP_TRACES_ENDPOINT=http://{address} EXPORTER_OTLP_TIMEOUT=50"));
-        let export = Export::start(asked.settings, &origin()).unwrap();
-        drop(export.tracer().begin_rare("lost"));
-        export.shutdown(Duration::from_secs(9)).await;
-        assert_eq!(export.counts().read()[1], ("traces", "failed", 1));
+        for protocol in ["http/protobuf", "grpc"] {
+            let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = silent.local_addr().unwrap();
+            let asked = read(&format!(
+                "EXPORTER_OTLP_TRACES_ENDPOINT=http://{address} EXPORTER_OTLP_TIMEOUT=50 EXPORTER_OTLP_PROTOCOL={protocol}"
+            ));
+            let export = Export::start(asked.settings, &origin()).unwrap();
+            drop(export.tracer().begin_rare("lost"));
+            export.shutdown(Duration::from_secs(9)).await;
+            assert_eq!(export.counts().read()[1], ("traces", "failed", 1), "{protocol}");
+        }
     }
 
     /// Exports spans to a collector that always answers so. Returns the spans sent, those failed, and its requests.

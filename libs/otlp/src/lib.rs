@@ -1,4 +1,4 @@
-//! Exports traces, metrics and log lines to an OpenTelemetry collector, by OTLP over HTTP.
+//! Exports traces, metrics and log lines to an OpenTelemetry collector, by OTLP over HTTP or gRPC.
 //!
 //! All Holdfast programs use this crate. Without an endpoint, the export is off: [`Export::off`] starts no thread and
 //! opens no connection, and each call to a disabled [`Tracer`] costs only one `if`.
@@ -9,7 +9,8 @@
 //!   variables.
 //! - `origin`: the attributes that identify the program.
 //! - [`log_format`]: formats log lines as text or JSON, each with the id of the current trace.
-//! - `collector`: the HTTP client. `ended_series` adds the ends of series to its metrics.
+//! - `collector`: amends each `message` of the SDK, such as with `exemplars` and `ended_series`, and delivers it.
+//! - `transport`: HTTP or `grpc`, with TLS and a `client_certificate`.
 //! - `bounded`: limits the queues, and counts what is sent or lost.
 //! - [`export`]: puts these parts together.
 //!
@@ -23,16 +24,21 @@
 //! - Only a sampled trace has a [`Context`]. Code that has a context can therefore rely on its spans being recorded.
 
 mod bounded;
+mod client_certificate;
 mod collector;
 pub mod context;
 mod ended_series;
 mod environment;
+mod exemplars;
 pub mod export;
+mod grpc;
 pub mod log_format;
+mod message;
 mod origin;
 mod sampler;
 pub mod settings;
 pub mod tracer;
+mod transport;
 mod variables;
 
 pub use bounded::{Counts, OUTCOMES, SIGNALS};

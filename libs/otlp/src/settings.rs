@@ -1,9 +1,11 @@
 //! What is exported, and where to.
 
 use crate::bounded::SIGNALS;
+use crate::client_certificate::ClientCertificate;
 use crate::sampler::Sampler;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The standard variable that names the collector.
@@ -61,12 +63,20 @@ pub struct Settings {
     pub(crate) attributes: Vec<(String, String)>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Http,
+    Grpc,
+}
+
 /// Where one signal is sent, and how.
 #[derive(Debug, Clone)]
 pub(crate) struct Destination {
     pub(crate) url: String,
+    pub(crate) protocol: Protocol,
     /// The PEM file of the collector's certificate authority. Without it, the system's authorities are trusted.
     pub(crate) ca: Option<PathBuf>,
+    pub(crate) client_certificate: Option<Arc<ClientCertificate>>,
     pub(crate) gzip: bool,
     /// How long the collector may take to answer.
     pub(crate) timeout: Duration,

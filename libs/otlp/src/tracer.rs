@@ -6,7 +6,8 @@
 use crate::context::{self, Context};
 use crate::sampler::Sampler;
 use opentelemetry::trace::{
-    Span as _, SpanBuilder, SpanId, SpanKind, Status, TraceContextExt, TraceId, TracerProvider,
+    Span as _, SpanBuilder, SpanContext, SpanId, SpanKind, Status, TraceContextExt, TraceId, TraceState,
+    TracerProvider,
 };
 use opentelemetry::{InstrumentationScope, KeyValue, Value};
 use opentelemetry_sdk::trace::{IdGenerator, RandomIdGenerator, SdkTracer, SdkTracerProvider};
@@ -25,6 +26,8 @@ struct SampledTracer {
     provider: SdkTracerProvider,
     sdk: SdkTracer,
     sampler: Sampler,
+    /// The span that this process was started in. The spans of its trace carry its `tracestate`.
+    caller: Option<SpanContext>,
 }
 
 /// The parent of a sampled span.
@@ -59,7 +62,8 @@ impl Tracer {
             .with_resource(resource)
             .build();
         let scope = InstrumentationScope::builder("holdfast").with_version(api::VERSION).build();
-        Tracer(Some(Arc::new(SampledTracer { sdk: provider.tracer_with_scope(scope), provider, sampler })))
+        let sdk = provider.tracer_with_scope(scope);
+        Tracer(Some(Arc::new(SampledTracer { sdk, provider, sampler, caller: context::of_caller() })))
     }
 
     #[inline]
@@ -111,7 +115,7 @@ impl Tracer {
         parent: Parent,
         age: Duration,
     ) -> Option<Span> {
-        let tracer = &self.0.as_ref()?.sdk;
+        let tracer = self.0.as_ref()?;
         let root = opentelemetry::Context::new();
         let parent_context = match parent {
             Parent::None => root,
@@ -119,14 +123,14 @@ impl Tracer {
                 NEXT_TRACE_ID.set(Some(trace));
                 root
             }
-            Parent::Local(parent) => root.with_remote_span_context(parent.span_context(false)),
-            Parent::Remote(parent) => root.with_remote_span_context(parent.span_context(true)),
+            Parent::Local(parent) => root.with_remote_span_context(tracer.with_state(parent, false)),
+            Parent::Remote(parent) => root.with_remote_span_context(tracer.with_state(parent, true)),
         };
 
         let now = SystemTime::now();
         let start = now.checked_sub(age).unwrap_or(now);
         let builder = SpanBuilder::from_name(name).with_kind(kind).with_start_time(start);
-        let sdk = Box::new(builder.start_with_context(tracer, &parent_context));
+        let sdk = Box::new(builder.start_with_context(&tracer.sdk, &parent_context));
         Some(Span {
             sdk,
             tracer: self.clone(),
@@ -142,6 +146,15 @@ impl Tracer {
         if let Some(tracer) = &self.0 {
             let _ = tracer.provider.shutdown_with_timeout(limit);
         }
+    }
+}
+
+impl SampledTracer {
+    /// The parent in the SDK's type, with the `tracestate` that its children inherit.
+    fn with_state(&self, parent: Context, remote: bool) -> SpanContext {
+        let caller = self.caller.as_ref().filter(|caller| caller.trace_id() == parent.trace);
+        parent
+            .span_context_with(remote, caller.map_or(TraceState::NONE, |caller| caller.trace_state().clone()))
     }
 }
 
