@@ -23,7 +23,7 @@ use api::{ErrorCode, Problem};
 use axum::extract::{Path, Query, Request, State};
 use axum::handler::Handler;
 use axum::http::header::{self, HeaderName, HeaderValue};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::sse::{KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
@@ -274,10 +274,11 @@ async fn stream(
     ([("x-accel-buffering", "no")], Sse::new(events).keep_alive(keep_alive)).into_response()
 }
 
-async fn metrics(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
+async fn metrics(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap) -> Response {
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    match shared.metrics.text() {
-        Ok(text) => {
+    match shared.metrics.text().map(|text| api::label_limit::apply(uri.query(), text)) {
+        Ok(Err(why)) => refuse(&Problem::new(ErrorCode::Validation, why)),
+        Ok(Ok(text)) => {
             let (content_type, body) = api::openmetrics::answer(accept, text);
             ([(header::CONTENT_TYPE, content_type)], body).into_response()
         }

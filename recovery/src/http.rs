@@ -19,7 +19,7 @@ use api::name::{MAX_REASON_CHARS, one_line};
 use api::{ErrorCode, Problem};
 use axum::body::Bytes;
 use axum::extract::{Path, Query, Request, State};
-use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json, Router};
@@ -437,10 +437,11 @@ async fn health(State(api): State<Api>) -> Response {
     (code, Json(body)).into_response()
 }
 
-async fn metrics(State(api): State<Api>, headers: HeaderMap) -> Response {
+async fn metrics(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> Response {
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    match api.shared.metrics.text() {
-        Ok(text) => {
+    match api.shared.metrics.text().map(|text| api::label_limit::apply(uri.query(), text)) {
+        Ok(Err(why)) => refuse(ErrorCode::Validation, why),
+        Ok(Ok(text)) => {
             let (content_type, body) = api::openmetrics::answer(accept, text);
             ([(header::CONTENT_TYPE, content_type)], body).into_response()
         }

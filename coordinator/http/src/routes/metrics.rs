@@ -1,13 +1,13 @@
 //! The Prometheus endpoint, on `prometheus_port`.
 
 use crate::problem::ApiError;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use coordinator_telemetry::Telemetry;
 
 /// `GET /metrics` and nothing else.
 pub fn router(telemetry: Telemetry) -> axum::Router {
-    let render = move |headers: HeaderMap| std::future::ready(scrape(&telemetry, &headers));
+    let render = move |uri: Uri, headers: HeaderMap| std::future::ready(scrape(&telemetry, &uri, &headers));
     let unknown = || async {
         ApiError::new(
             api::ErrorCode::UnknownEndpoint,
@@ -20,15 +20,14 @@ pub fn router(telemetry: Telemetry) -> axum::Router {
         .layer(listener::compress::layer())
 }
 
-fn scrape(telemetry: &Telemetry, headers: &HeaderMap) -> Response {
+fn scrape(telemetry: &Telemetry, uri: &Uri, headers: &HeaderMap) -> Result<Response, ApiError> {
+    let text = telemetry.render().map_err(|why| ApiError::new(api::ErrorCode::Internal, why))?;
+    let text = api::label_limit::apply(uri.query(), text)
+        .map_err(|why| ApiError::new(api::ErrorCode::Validation, why))?;
+
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    match telemetry.render() {
-        Ok(text) => {
-            let (content_type, body) = api::openmetrics::answer(accept, text);
-            ([(header::CONTENT_TYPE, content_type)], body).into_response()
-        }
-        Err(why) => ApiError::new(api::ErrorCode::Internal, why).into_response(),
-    }
+    let (content_type, body) = api::openmetrics::answer(accept, text);
+    Ok(([(header::CONTENT_TYPE, content_type)], body).into_response())
 }
 
 #[cfg(test)]
