@@ -12,10 +12,14 @@ mod metrics;
 mod performance;
 pub mod raft_lines;
 pub mod ring;
+pub mod slow_writes;
 pub mod task_log;
 pub mod traces;
 mod worker_results;
 
+use api::metrics::{
+    HTTP_REQUEST_DURATION, LOG_SYNC_DURATION, Metric, RAFT_COMMIT_DURATION, RAFT_PROPOSAL_DURATION,
+};
 use api::task::{AttemptOutcome, TaskState};
 use coordinator_core::machine::{Effect, EventKind, Spec, WorkerStatus};
 use metrics::Histograms;
@@ -23,12 +27,13 @@ use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Meter, MeterProvider, NoopMeterProvider};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
-use otlp::Export;
+use otlp::{Context, Export};
 use parking_lot::{Mutex, RwLock};
+use slow_writes::{CommittedWrite, SlowWriteLog};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use traces::Traces;
 use worker_results::WorkerResults;
 
@@ -171,6 +176,7 @@ pub struct Telemetry {
     meter: Meter,
     histograms: Arc<Histograms>,
     counters: Arc<Counters>,
+    slow_writes: Arc<SlowWriteLog>,
 }
 
 impl std::fmt::Debug for Telemetry {
@@ -223,7 +229,17 @@ impl Telemetry {
         let histograms = Arc::new(Histograms::new(&meter));
         let traces = Traces::new(export.tracer());
         let node_id = node_id.into();
-        Ok(Telemetry { registry, node_id, _provider: provider, export, traces, meter, histograms, counters })
+        Ok(Telemetry {
+            registry,
+            node_id,
+            _provider: provider,
+            export,
+            traces,
+            meter,
+            histograms,
+            counters,
+            slow_writes: Arc::default(),
+        })
     }
 
     /// Makes the node's spans.
@@ -247,9 +263,23 @@ impl Telemetry {
         &self.meter
     }
 
-    /// Records one synced write of the log.
-    pub fn log_sync(&self, took: Duration, entries: u64) {
+    /// Lets a histogram's observation lead to its trace, if it has one.
+    fn offer_exemplar(
+        &self,
+        metric: &Metric,
+        attributes: &[KeyValue],
+        took: Duration,
+        trace: Option<Context>,
+    ) {
+        if let Some(span) = trace {
+            self.export.offer_exemplar(metric.name, attributes, took.as_secs_f64(), span);
+        }
+    }
+
+    /// Records one synced write of the log. `trace` is that of one of its entries.
+    pub fn log_sync(&self, took: Duration, entries: u64, trace: Option<Context>) {
         self.histograms.log_sync.record(took.as_secs_f64(), &[]);
+        self.offer_exemplar(&LOG_SYNC_DURATION, &[], took, trace);
         self.counters.report.log_sync.record(took);
         self.histograms.log_sync_entries.record(entries, &[]);
     }
@@ -264,15 +294,32 @@ impl Telemetry {
         self.counters.proposals[outcome as usize].fetch_add(commands as u64, Ordering::Relaxed);
     }
 
-    /// The commands of an entry were answered, `took` after the first was proposed.
-    pub fn answered(&self, commands: usize, took: Duration) {
+    /// The commands of an entry were answered at `now`. `name_of` gives the node id for a Raft id.
+    pub fn answered(
+        &self,
+        commands: usize,
+        write: &CommittedWrite,
+        now: Instant,
+        name_of: impl FnOnce(u64) -> Option<String>,
+    ) {
+        let took = now - write.arrived_at;
         self.proposals_ended(ProposalOutcome::Applied, commands);
         self.histograms.proposal.record(took.as_secs_f64(), &[]);
+        self.offer_exemplar(&RAFT_PROPOSAL_DURATION, &[], took, write.trace);
+
+        let Some(not_logged) = self.slow_writes.admit(write, now) else { return };
+        let log = || write.log(now, not_logged, name_of);
+        match write.trace {
+            Some(span) => otlp::context::call_within(self.export.tracer(), span, log),
+            None => log(),
+        }
     }
 
-    /// An entry was committed, `took` after its first command was proposed.
-    pub fn committed(&self, took: Duration) {
+    /// An entry that this node proposed was committed.
+    pub fn committed(&self, write: &CommittedWrite) {
+        let took = write.committed_at - write.arrived_at;
         self.histograms.commit.record(took.as_secs_f64(), &[]);
+        self.offer_exemplar(&RAFT_COMMIT_DURATION, &[], took, write.trace);
         self.counters.report.commit.record(took);
     }
 
@@ -444,7 +491,14 @@ impl Telemetry {
     }
 
     /// One HTTP request was answered; `route` is the template, never the path.
-    pub fn http_request(&self, route: &'static str, method: &'static str, status: u16, took: Duration) {
+    pub fn http_request(
+        &self,
+        route: &'static str,
+        method: &'static str,
+        status: u16,
+        took: Duration,
+        trace: Option<Context>,
+    ) {
         self.counters.report.count_request(status);
         // All refused requests share one route and method. A refused client can try any combination of the two, and
         // each would become a permanent series.
@@ -452,18 +506,16 @@ impl Telemetry {
             401 | 403 | 405 => ("refused", "any"),
             _ => (route, method),
         };
-        self.histograms.http_request.record(
-            took.as_secs_f64(),
-            &[
-                KeyValue::new("http.route", route),
-                KeyValue::new("http.request.method", method),
-                KeyValue::new(
-                    "url.scheme",
-                    if self.counters.serves_tls.load(Ordering::Relaxed) { "https" } else { "http" },
-                ),
-                KeyValue::new("http.response.status_code", i64::from(status)),
-            ],
-        );
+        let scheme = if self.counters.serves_tls.load(Ordering::Relaxed) { "https" } else { "http" };
+        let attributes = [
+            KeyValue::new("http.route", route),
+            KeyValue::new("http.request.method", method),
+            KeyValue::new("url.scheme", scheme),
+            KeyValue::new("http.response.status_code", i64::from(status)),
+        ];
+
+        self.histograms.http_request.record(took.as_secs_f64(), &attributes);
+        self.offer_exemplar(&HTTP_REQUEST_DURATION, &attributes, took, trace);
     }
 
     /// Totals since the process started, by their name in the report.

@@ -86,15 +86,14 @@ mod tests {
     fn the_report_counts_what_was_done() {
         let telemetry = Telemetry::new("n1").unwrap();
         for took in [Duration::from_millis(2), Duration::from_secs(60)] {
-            telemetry.committed(took);
-            telemetry.answered(1, took);
+            crate::tests::record_write(&telemetry, 1, took, took);
         }
         telemetry.proposals_ended(ProposalOutcome::Dropped, 1);
         telemetry.proposals_ended(ProposalOutcome::Unknown, 1);
         telemetry.read(ReadOutcome::Served);
-        telemetry.log_sync(Duration::from_micros(300), 3);
-        telemetry.http_request("/x", "GET", 200, Duration::from_millis(1));
-        telemetry.http_request("/x", "GET", 503, Duration::from_millis(1));
+        telemetry.log_sync(Duration::from_micros(300), 3, None);
+        telemetry.http_request("/x", "GET", 200, Duration::from_millis(1), None);
+        telemetry.http_request("/x", "GET", 503, Duration::from_millis(1), None);
         let seen = telemetry.performance();
         assert_eq!((seen.writes, seen.writes_failed, seen.reads), (2, 2, 1));
         assert_eq!((seen.requests, seen.requests_failed), (2, 1));

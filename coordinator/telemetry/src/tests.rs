@@ -27,10 +27,9 @@ fn metrics_that_nobody_reads_are_no_error() {
 #[test]
 fn what_is_recorded_can_be_scraped_under_its_declared_name() {
     let telemetry = telemetry();
-    telemetry.log_sync(Duration::from_micros(300), 3);
+    telemetry.log_sync(Duration::from_micros(300), 3, None);
     telemetry.applied(Duration::from_micros(30));
-    telemetry.committed(Duration::from_millis(2));
-    telemetry.answered(7, Duration::from_millis(3));
+    record_write(&telemetry, 7, Duration::from_millis(2), Duration::from_millis(3));
     telemetry.proposals_ended(ProposalOutcome::Unknown, 2);
     telemetry.backup_known(1_700_000_000_500);
     telemetry.backup_failed();
@@ -39,7 +38,7 @@ fn what_is_recorded_can_be_scraped_under_its_declared_name() {
     telemetry.election();
     telemetry.peer_message("n2", Direction::Sent, 2, 100);
     telemetry.store_write(Duration::from_millis(4), 20);
-    telemetry.http_request("/api/tasks/{id}", "GET", 200, Duration::from_millis(1));
+    telemetry.http_request("/api/tasks/{id}", "GET", 200, Duration::from_millis(1), None);
 
     let text = without_node(&telemetry.render().unwrap());
     for expected in [
@@ -87,4 +86,16 @@ fn a_flood_of_peers_makes_no_flood_of_series() {
         telemetry.peer_message(&format!("n{i}"), Direction::Received, 1, 1);
     }
     assert_eq!(telemetry.counters.peers().len(), MAX_PEERS);
+}
+
+/// Records a write of a sole voter, which is committed and answered this long after its arrival.
+pub(crate) fn record_write(telemetry: &Telemetry, commands: usize, committed: Duration, answered: Duration) {
+    let arrived_at = Instant::now();
+    let write = slow_writes::ProposedWrite::new(1, arrived_at, arrived_at, None).commit(
+        1,
+        &[1],
+        arrived_at + committed,
+    );
+    telemetry.committed(&write);
+    telemetry.answered(commands, &write, arrived_at + answered, |_| None);
 }

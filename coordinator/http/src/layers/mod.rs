@@ -79,7 +79,7 @@ fn refuse_as_overloaded(app: &App, request: &Request) -> Response {
         app.submissions.failed(Reason::Overloaded, &why);
     }
     let refusal = ApiError::new(ErrorCode::Overloaded, why).into_response();
-    timing::Clock::start(&app.telemetry, request, route_of(request)).stop(refusal.status());
+    timing::Clock::start(&app.telemetry, request, route_of(request), None).stop(refusal.status());
     refusal
 }
 
@@ -136,7 +136,12 @@ impl<'a> RequestScope<'a> {
         let scheme = || if app.access.tls().is_some() { "https" } else { "http" };
         let span = app.telemetry.traces().request(request, route, may_start_trace);
         RequestScope {
-            clock: timing::Clock::start(&app.telemetry, request, route),
+            clock: timing::Clock::start(
+                &app.telemetry,
+                request,
+                route,
+                span.as_ref().map(otlp::Span::context),
+            ),
             tagged: TaggedRequest::begin(request),
             span: span.map(|span| span.with("url.scheme", scheme())),
             app,

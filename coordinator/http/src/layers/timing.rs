@@ -6,11 +6,9 @@
 use super::is_submission;
 use axum::extract::Request;
 use axum::http::StatusCode;
+use coordinator_telemetry::slow_writes::LATENCY_OBJECTIVE;
 use coordinator_telemetry::{CLIENT_GAVE_UP, Telemetry, method_label};
-use std::time::{Duration, Instant};
-
-/// A submission whose client disconnects sooner than this is not counted.
-const LATENCY_OBJECTIVE: Duration = Duration::from_millis(250);
+use std::time::Instant;
 
 /// Times one request, from its arrival to its response.
 pub struct Clock<'a> {
@@ -20,11 +18,18 @@ pub struct Clock<'a> {
     method: &'static str,
     route: &'static str,
     is_submission: bool,
+    /// The request's span.
+    trace: Option<otlp::Context>,
 }
 
 impl<'a> Clock<'a> {
     /// Starts timing a request. Probes and forwarded requests are not counted.
-    pub fn start(telemetry: &'a Telemetry, request: &Request, route: &'static str) -> Self {
+    pub fn start(
+        telemetry: &'a Telemetry,
+        request: &Request,
+        route: &'static str,
+        trace: Option<otlp::Context>,
+    ) -> Self {
         let is_counted =
             !route.starts_with(api::probe::PATH) && !request.headers().contains_key(api::FORWARDED_BY);
         Clock {
@@ -33,6 +38,7 @@ impl<'a> Clock<'a> {
             method: method_label(request.method()),
             route,
             is_submission: is_submission(request.method(), request.uri()),
+            trace,
         }
     }
 
@@ -43,12 +49,12 @@ impl<'a> Clock<'a> {
 
     fn record(&mut self, status: u16) {
         if let Some(telemetry) = self.telemetry.take() {
-            telemetry.http_request(self.route, self.method, status, self.started_at.elapsed());
+            telemetry.http_request(self.route, self.method, status, self.started_at.elapsed(), self.trace);
         }
     }
 }
 
-/// A request is dropped without an answer when its connection closes.
+/// A request is dropped without an answer when its connection closes. A submission then counts if it was slow already.
 impl Drop for Clock<'_> {
     fn drop(&mut self) {
         if self.telemetry.is_some() && self.is_submission && self.started_at.elapsed() >= LATENCY_OBJECTIVE {

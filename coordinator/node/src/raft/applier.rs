@@ -18,6 +18,7 @@ use coordinator_core::machine::members::{MemberChange, Membership};
 use coordinator_core::machine::{Cut, Machine};
 use coordinator_core::replica::ConfOutcome;
 use coordinator_store::{Rebuild, Store};
+use coordinator_telemetry::slow_writes::CommittedWrite;
 use coordinator_telemetry::{Telemetry, task_log};
 use crossbeam_channel::Receiver;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
@@ -89,8 +90,8 @@ pub struct ToApply {
     pub entry: Entry,
     /// Empty if another node proposed it.
     pub waiters: Vec<Waiter>,
-    /// When the entry's first command was proposed, if this node proposed it.
-    pub since: Option<Instant>,
+    /// How long the entry has taken so far, if this node proposed it.
+    pub write: Option<CommittedWrite>,
     /// For a membership change: the voters and learners after it, or why Raft refused it.
     pub conf: Option<ConfOutcome>,
 }
@@ -268,7 +269,7 @@ impl Applier {
         let started = Instant::now();
         let count = batch.len();
         let mut answers = Vec::new();
-        // For each entry that this node proposed: when it did, and how many commands the entry has.
+        // For each entry that this node proposed: its times, and how many commands the entry has.
         let mut proposed = Vec::new();
         let mut index = 0;
         let mut members = None;
@@ -282,7 +283,7 @@ impl Applier {
                 RwLockWriteGuard::bump(&mut machine);
                 let replies = match item.entry.get_entry_type() {
                     EntryType::EntryNormal => {
-                        self.apply_entry(&mut machine, &item.entry, item.since.is_some())?
+                        self.apply_entry(&mut machine, &item.entry, item.write.is_some())?
                     }
                     _ => {
                         let reply = self.apply_change(&mut machine, &item.entry, item.conf.as_ref())?;
@@ -292,7 +293,7 @@ impl Applier {
                 };
 
                 self.settings.receipts.lock().note(index, &item.entry.context, &replies);
-                proposed.extend(item.since.map(|since| (since, item.waiters.len())));
+                proposed.extend(item.write.map(|write| (write, item.waiters.len())));
                 answers.extend(
                     item.waiters
                         .into_iter()
@@ -315,8 +316,9 @@ impl Applier {
             // The caller may have given up; the command is applied anyway.
             let _ = waiter.send(Ok(applied));
         }
-        for (since, commands) in proposed {
-            self.telemetry.answered(commands, since.elapsed());
+        for (write, commands) in proposed {
+            let name_of = |peer| Some(self.machine.read().members().records.get(&peer)?.node_id.clone());
+            self.telemetry.answered(commands, &write, Instant::now(), name_of);
         }
         coordinator_store::failpoint!("apply_after_answer");
 

@@ -29,6 +29,7 @@ use coordinator_core::receipts::join_context;
 use coordinator_core::replica::{
     Committed, Fork, LogWrite, OlderEntries, ProposeRefused, Replica, Tag, Turn, VoterSets,
 };
+use coordinator_telemetry::slow_writes::ProposedWrite;
 use coordinator_telemetry::traces::entry::Places;
 use coordinator_telemetry::traces::in_flight::InFlight;
 use coordinator_telemetry::{ProposalOutcome, ReadOutcome, Telemetry};
@@ -116,8 +117,8 @@ pub(super) struct DriverState {
     /// When the thread began.
     pub(super) origin: Instant,
     next_tag: Tag,
-    /// The proposals in flight, by tag. Each has its waiters, and the time when its first command arrived.
-    pub(super) proposals: HashMap<Tag, (Vec<Waiter>, Instant)>,
+    /// The proposals in flight, by tag. Each has its waiters and its times.
+    pub(super) proposals: HashMap<Tag, (Vec<Waiter>, ProposedWrite)>,
     /// Entries of this leader that are traced.
     traced: InFlight,
     /// The clients that wait for a linearizable read, by tag.
@@ -214,9 +215,11 @@ impl<O: OlderEntries> Driver<O> {
             self.drop_snapshots_for_old_forked_peers(&mut turn.send, &state);
             self.set_pulse(&state);
             self.publish_durability(&state);
+            let match_indexes = self.replica.progress();
+            state.note_progress(&match_indexes);
             self.hand_out(turn, &mut state);
 
-            self.publish(&mut state);
+            self.publish(&match_indexes, &mut state);
             self.turns.fetch_add(1, Ordering::Relaxed);
         }
 
@@ -390,11 +393,15 @@ impl<O: OlderEntries> Driver<O> {
             Ok(()) => {
                 let waiters: Vec<Waiter> = proposals.into_iter().map(|p| p.waiter).collect();
                 self.telemetry.entry_commands(waiters.len() as u64);
-                state.proposals.insert(tag, (waiters, since));
+
+                let index = self.replica.status().last;
+                let now = Instant::now();
+                let write = ProposedWrite::new(index, since, now, traced_commands.firsts().next());
+                state.proposals.insert(tag, (waiters, write));
                 if !traced_commands.is_empty() {
-                    state.traced.proposed(self.replica.status().last, traced_commands, since);
+                    state.traced.proposed(index, traced_commands, since);
                 }
-                state.gather_until = Instant::now() + GATHER_TIME;
+                state.gather_until = now + GATHER_TIME;
             }
             // Leadership is being transferred, or too much is in flight. Each command goes back into its proposal, and
             // is proposed again in the next turn.
@@ -473,7 +480,11 @@ impl<O: OlderEntries> Driver<O> {
     ) {
         let tag = state.new_tag();
         match self.replica.change_members(&change.to_raft(), looked_at, tag) {
-            Ok(()) => drop(state.proposals.insert(tag, (vec![waiter], Instant::now()))),
+            Ok(()) => {
+                let now = Instant::now();
+                let write = ProposedWrite::new(self.replica.status().last, now, now, None);
+                state.proposals.insert(tag, (vec![waiter], write));
+            }
             Err(refused) => drop(waiter.send(Err(refused.into()))),
         }
     }
@@ -537,13 +548,14 @@ impl<O: OlderEntries> Driver<O> {
     /// go with the entry, and the time to commit is recorded.
     fn attach_waiters(&self, committed: Committed, state: &mut DriverState) -> ToApply {
         let Committed { entry, tag, conf } = committed;
-        let Some((waiters, since)) = tag.and_then(|tag| state.proposals.remove(&tag)) else {
-            return ToApply { entry, waiters: Vec::new(), since: None, conf };
+        let Some((waiters, proposed)) = tag.and_then(|tag| state.proposals.remove(&tag)) else {
+            return ToApply { entry, waiters: Vec::new(), write: None, conf };
         };
 
-        self.telemetry.committed(since.elapsed());
+        let write = proposed.commit(self.raft_id, &state.sets.voters, Instant::now());
+        self.telemetry.committed(&write);
         state.traced.committed(self.telemetry.traces(), entry.index);
-        ToApply { entry, waiters, since: Some(since), conf }
+        ToApply { entry, waiters, write: Some(write), conf }
     }
 
     /// Answers reads that Raft has confirmed at `index`. They are linearizable only once the state machine has applied
@@ -599,17 +611,16 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Publishes the replica's status to the metrics, the traces and the rest of the node.
-    fn publish(&mut self, state: &mut DriverState) {
+    fn publish(&mut self, matched: &[(u64, u64)], state: &mut DriverState) {
         let status = self.replica.status();
         for _ in state.elections..self.replica.elections() {
             self.telemetry.election();
         }
         state.elections = self.replica.elections();
-        let matched = self.replica.progress();
-        self.publisher.publish(&status, &matched, self.replica.awaited(), state.lost_log.clone());
+        self.publisher.publish(&status, matched, self.replica.awaited(), state.lost_log.clone());
         if !state.traced.is_empty() {
             let name_of = |peer| self.publisher.name_of(peer);
-            state.traced.record_acknowledgements(self.telemetry.traces(), self.raft_id, &matched, name_of);
+            state.traced.record_acknowledgements(self.telemetry.traces(), self.raft_id, matched, name_of);
         }
     }
 }
@@ -625,6 +636,13 @@ impl DriverState {
     /// Whether clients' requests should stay in their queue at `now`, so that they share the next entry.
     fn is_gathering(&self, now: Instant) -> bool {
         !self.proposals.is_empty() && now < self.gather_until
+    }
+
+    /// Tells the proposals in flight which members have them now.
+    fn note_progress(&mut self, match_indexes: &[(u64, u64)]) {
+        for (_, write) in self.proposals.values_mut() {
+            write.note_progress(match_indexes, Instant::now());
+        }
     }
 
     fn new_tag(&mut self) -> Tag {

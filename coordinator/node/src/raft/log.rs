@@ -338,8 +338,9 @@ fn run_writer(
             }
 
             if must_sync {
-                telemetry.log_sync(started.elapsed(), contents.entries as u64);
-                telemetry.traces().synced(&writes, started);
+                let took = started.elapsed();
+                let trace = telemetry.traces().synced(&writes, started);
+                telemetry.log_sync(took, contents.entries as u64, trace);
                 progress.disk.lock().record_sync(started.elapsed());
                 progress.syncs.fetch_add(1, Ordering::Relaxed);
             }

@@ -150,12 +150,10 @@ impl Traces {
         self.0.as_ref()?.request(request, route, may_begin)
     }
 
-    /// Records the `raft.sync` spans of `writes`, which the log writer began to sync at `begun`.
+    /// Records the `raft.sync` spans of `writes`, which the log writer began to sync at `begun`. Returns one of them.
     #[inline]
-    pub fn synced(&self, writes: &[LogWrite], begun: Instant) {
-        if let Some(enabled) = &self.0 {
-            enabled.synced(writes, begun);
-        }
+    pub fn synced(&self, writes: &[LogWrite], begun: Instant) -> Option<Context> {
+        self.0.as_ref()?.synced(writes, begun)
     }
 
     /// Reads the places of an entry that is about to be applied. An entry that is `replayed` after a restart gets no
@@ -283,7 +281,8 @@ impl Enabled {
         })
     }
 
-    fn synced(&self, writes: &[LogWrite], begun: Instant) {
+    fn synced(&self, writes: &[LogWrite], begun: Instant) -> Option<Context> {
+        let mut last_span = None;
         let own_raft_id = self.raft_id.load(Ordering::Relaxed);
         let entries = writes.iter().flat_map(|write| &write.entries);
         for entry in entries.filter(|entry| is_traced(entry)) {
@@ -297,10 +296,12 @@ impl Enabled {
                 };
                 let span = self.tracer.span_since("raft.sync", SpanKind::Internal, parent, begun.elapsed());
                 if let Some(span) = span {
+                    last_span = Some(span.context());
                     record(with_log_position(span, entry.index, entry.term));
                 }
             }
         }
+        last_span
     }
 
     /// Does the work of [`Traces::log_applied`] while tracing is on.
