@@ -37,6 +37,7 @@ use tokio::time::MissedTickBehavior;
 use triage::evidence::client_probe::{ClientProbe, ClientProber};
 use triage::evidence::events::{Event, EventKind};
 use triage::evidence::roster::{Change, Roster};
+use triage::incident_log::IncidentLog;
 use triage::observer::{Input, Round};
 use triage::{ClusterView, Observer, Scraper, Severity};
 
@@ -157,6 +158,7 @@ pub(crate) async fn run(
     // `begin_run` records this start. It returns how the previous run ended, if that run had no orderly shutdown.
     let abrupt_end = journal.as_ref().and_then(Journal::begin_run);
     let (mut cluster_history, mut recorder) = load_earlier_runs(shared, abrupt_end).await;
+    let mut incident_log = log_of_restored(&recorder);
 
     let mut process_meter = ProcessMeter::default();
     let mut timing = RoundTiming::default();
@@ -168,6 +170,7 @@ pub(crate) async fn run(
 
         if !has_loaded_past && shared.history.has_past() {
             (cluster_history, recorder) = load_earlier_runs(shared, abrupt_end).await;
+            incident_log = log_of_restored(&recorder);
             has_loaded_past = true;
         }
 
@@ -237,8 +240,9 @@ pub(crate) async fn run(
         }
         .with_troubles();
 
-        // Publish the round to the metrics and the pages.
+        // Publish the round to the log, the metrics and the pages.
         let records = recorder.records();
+        incident_log.update(records.iter().map(|record| record.standing()));
         shared.metrics.record_round(&input.reports, &round, &own, &records);
         cluster_history.record_round(&round);
         shared.publish_round(PageModel {
@@ -257,6 +261,10 @@ pub(crate) async fn run(
             own,
         });
     }
+}
+
+fn log_of_restored(recorder: &Recorder) -> IncidentLog {
+    IncidentLog::knowing(recorder.records().iter().map(|record| record.standing()))
 }
 
 /// The observer's input: the nodes' reports, with what the daemons and the monitor itself know.

@@ -51,6 +51,7 @@ use otlp::context::IncidentScope;
 use program::condition::Reason;
 use tokio::time::Instant;
 use triage::evidence::cluster_view::HeardDaemon;
+use triage::incident_log::IncidentLog;
 use triage::ledger::{Ledger, Role};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,6 +140,7 @@ pub struct Driver {
     tracker: Tracker,
     /// Groups the tracker's plans into incidents.
     ledger: Ledger,
+    incident_log: IncidentLog,
     traces: RepairTraces,
     triggers: triggers::Triggers,
     policy: Policy,
@@ -207,6 +209,7 @@ impl Driver {
             running: JoinSet::new(),
             // The daemon's detectors report a finding after one round, because the tracker does the confirming.
             ledger: Ledger::new(Role::Daemon, 1),
+            incident_log: IncidentLog::default(),
             audit,
             tracker,
             policy: loaded.policy.clone(),
@@ -483,6 +486,7 @@ impl Driver {
         let restored = std::mem::take(&mut self.shared.published.write().restored_alerts);
         reporting::restore(&mut self.ledger, &restored, observation.cluster.at);
         let report = reporting::report(&mut self.ledger, &round, &mut decision);
+        self.incident_log.update(report.alerts.iter().filter_map(|alert| alert.standing()));
         (decision, report)
     }
 

@@ -9,9 +9,9 @@
 //! 6. [`changes`] and [`account`] put each [`Incident`] into words.
 //! 7. [`protection`] says which safeguards would work in a failure, and [`verdict`] writes the headline and the next step.
 //!
-//! An [`Observer`] runs the stages in each round.
+//! An [`Observer`] runs the stages in each round, and an [`incident_log`] writes the lines about its incidents.
 //!
-//! Only the scraper and its probes do IO. The monitor, the recovery daemon and the command all use this crate, so they
+//! Only the scraper, its probes and that log do IO. The monitor, the recovery daemon and the command all use this crate, so they
 //! can't judge the same evidence differently.
 //!
 //! Invariant: what was not observed is reported as unknown. An observer never blames a node for its own failure to
@@ -25,6 +25,7 @@ pub mod evidence;
 pub mod fault;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
+pub mod incident_log;
 pub mod ledger;
 pub mod observer;
 pub mod protection;

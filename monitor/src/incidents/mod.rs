@@ -42,6 +42,7 @@ use triage::account::Account;
 use triage::changes;
 use triage::evidence::alerting::Trigger;
 use triage::evidence::cluster_view::ServiceState;
+use triage::incident_log::Standing;
 use triage::ledger::{Subject, new_id};
 use triage::{Cause, ClusterView, FaultKind, Finding, Severity};
 
@@ -193,6 +194,20 @@ impl IncidentRecord {
     pub fn end(&mut self, at: Timestamp, outcome: IncidentOutcome) {
         self.ended_at = Some(at.max(self.detected_at));
         self.outcome = outcome;
+    }
+
+    /// What the log says of the incident.
+    pub fn standing(&self) -> Standing<'_> {
+        Standing {
+            id: &self.id,
+            former_ids: &[],
+            kind: self.kind.as_str(),
+            title: &self.title,
+            nodes: &self.nodes,
+            severity: self.severity,
+            alerts: self.escalations.len(),
+            has_ended: self.ended_at.is_some(),
+        }
     }
 
     /// Whether `id` is the record's own id or one of its `repair_ids`.

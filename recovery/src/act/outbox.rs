@@ -18,6 +18,7 @@ use api::page::{Escalation, SentPage};
 use serde::{Deserialize, Serialize};
 use triage::account::Account;
 use triage::fault::cause::Property;
+use triage::incident_log::Standing;
 use triage::ledger::life::{PENDING, escalate, is_news, severity_of};
 use triage::ledger::{Subject, pair};
 use triage::{Cause, Severity};
@@ -112,6 +113,20 @@ impl Alert {
 
     pub fn subject(&self) -> Option<Subject<'_>> {
         Some(Subject { project: self.project.as_deref(), ..Subject::new(self.cause?, &self.nodes) })
+    }
+
+    /// What the log says of the incident. `None` if the alert is about the daemon itself.
+    pub fn standing(&self) -> Option<Standing<'_>> {
+        Some(Standing {
+            id: self.incident.as_ref()?,
+            former_ids: &self.former_ids,
+            kind: &self.kind,
+            title: &self.title,
+            nodes: &self.nodes,
+            severity: self.severity,
+            alerts: self.escalations.len(),
+            has_ended: self.has_ended,
+        })
     }
 
     fn shares_key_with(&self, other: &Alert) -> bool {
