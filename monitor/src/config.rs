@@ -94,7 +94,7 @@ pub struct Flags {
     /// The address of the runbooks in the links of alerts. [default: the monitor's own copy, below --cluster-view]
     #[arg(long, value_name = "URL")]
     pub runbooks: Option<String>,
-    /// The page of a trace in your trace viewer, with TRACE_ID for its id: incidents link to their repairs' traces.
+    /// The page of a trace in your trace viewer, with TRACE_ID for its id: runs and repairs link to their traces.
     #[arg(long, value_name = "URL")]
     pub traces: Option<String>,
     /// File with the token for the nodes; without it, HOLDFAST_TOKEN_FILE or HOLDFAST_TOKEN is used.
@@ -184,6 +184,11 @@ pub struct Links {
 pub const TRACE_ID: &str = "TRACE_ID";
 
 impl Links {
+    /// The page of a trace, if a trace viewer is configured.
+    pub fn of_trace(&self, id: &str) -> Option<String> {
+        Some(self.traces.as_ref()?.replace(TRACE_ID, &program::percent_encode(id)))
+    }
+
     /// Takes each link from its flag, or else from the config file. An invalid link is a fault, and is left out.
     fn load(flags: &Flags, in_file: &InFile, faults: &mut Vec<ConfigError>) -> Links {
         let mut check = |key: &str, from_flag: &Option<String>, from_file: &Option<String>| {

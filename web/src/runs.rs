@@ -227,6 +227,8 @@ pub struct RunPage {
     pub uncommitted: Option<String>,
     /// How long it took to get the files to the workers.
     pub preparing: Option<String>,
+    /// The id of the run's trace, and its page in the trace viewer if one is configured.
+    pub trace: Option<(String, Option<String>)>,
     /// Why tests are paused; empty if they are running.
     pub paused: String,
     /// The incidents of the last 24 hours that delayed the run.

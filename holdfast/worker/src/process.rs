@@ -367,6 +367,7 @@ fn build_command(spec: &Spec) -> io::Result<Command> {
         spec.argv.split_first().ok_or_else(|| io::Error::other("the command is empty"))?;
     let mut command = Command::new(program);
     secrets::withhold(&mut command).args(arguments);
+    withhold_service_identity(&mut command);
     if let Some(cwd) = &spec.cwd {
         // The inherited `PWD` is the worker's directory, not the task's. Programs rely on `PWD`, so set it to `cwd`, or
         // remove it if `cwd` is relative.
@@ -378,6 +379,19 @@ fn build_command(spec: &Spec) -> io::Result<Command> {
     }
     command.envs(&spec.env).stdin(Stdio::null());
     Ok(command)
+}
+
+/// Keeps the worker's name in OpenTelemetry from a task, whose own spans and metrics would pass for the worker's. The
+/// attributes that describe the host stay.
+fn withhold_service_identity(command: &mut Command) {
+    const ATTRIBUTES: &str = "OTEL_RESOURCE_ATTRIBUTES";
+    command.env_remove("OTEL_SERVICE_NAME");
+
+    if let Ok(attributes) = std::env::var(ATTRIBUTES) {
+        let pairs = program::input::unquoted(&attributes).split(',');
+        let of_host = Vec::from_iter(pairs.filter(|pair| !pair.trim_start().starts_with("service.")));
+        command.env(ATTRIBUTES, of_host.join(","));
+    }
 }
 
 /// Makes the child print into these pipes. The caller must keep them open until the child has sent its id.

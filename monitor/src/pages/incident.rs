@@ -9,7 +9,7 @@
 use super::format::{counted, grouped, moment};
 use super::incidents::{href, row, seconds};
 use super::{HistoryAnswer, PageModel, Range, button, charts, help, logs, node_href, words};
-use crate::config::{Links, TRACE_ID};
+use crate::config::Links;
 use crate::incidents::told::{self, Reach};
 use crate::incidents::{EntryKind, IncidentRecord, IncidentReport, MARGIN, TimelineEntry};
 use api::divergence::Divergence;
@@ -362,17 +362,21 @@ pub fn page(
         frame.poll_seconds = 0;
     }
 
-    let trace_url =
-        |id: &String| Some(links.traces.as_ref()?.replace(TRACE_ID, &program::percent_encode(id)));
     IncidentPage {
         frame,
         story: story(model, report),
         is_outage: diagnosed.is_some_and(|incident| incident.stops_service),
         around: range.href("/report"),
         dashboard: (links.grafana.as_ref()).map(|grafana| {
-            triage::verdict::dashboard::around(grafana, None, record.started_at, record.ended_at)
+            triage::verdict::dashboard::around(
+                grafana,
+                None,
+                record.cause,
+                record.started_at,
+                record.ended_at,
+            )
         }),
-        traces: record.trace_ids.iter().map(|id| (id.clone(), trace_url(id))).collect(),
+        traces: record.trace_ids.iter().map(|id| (id.clone(), links.of_trace(id))).collect(),
         nodes: record.nodes.iter().map(|node| (node.clone(), node_href(node))).collect(),
         account: if record.ended_at.is_none() {
             account_rows(model, Some(record), diagnosed)

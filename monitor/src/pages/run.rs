@@ -260,6 +260,11 @@ pub fn run_page(
         summary: summary(run, &run_row),
         uncommitted: run.spec.labels.get(UNCOMMITTED_LABEL).map(|files| shorten(files, 160)),
         preparing: preparing(run),
+        trace: run
+            .spec
+            .labels
+            .get(api::run::TRACE_LABEL)
+            .map(|id| (shorten(id, 64), model.links.of_trace(id))),
         paused: pause_notice(&model.view, &[run]),
         delayed_by: delaying_incidents.map(|record| super::incidents::row(record, model.view.at)).collect(),
         time: None,

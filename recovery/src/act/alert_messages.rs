@@ -161,7 +161,8 @@ impl Alert {
         let message = self.message(links);
 
         let cluster = Some(context.labels.get("cluster").map_or("", String::as_str));
-        let dashboard = |grafana: &String| dashboard::around(grafana, cluster, self.since(), None);
+        let dashboard =
+            |grafana: &String| dashboard::around(grafana, cluster, self.cause, self.since(), None);
 
         let annotations = [
             // A receiver's template puts the severity and the cluster in front, from the labels.

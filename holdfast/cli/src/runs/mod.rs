@@ -284,6 +284,7 @@ fn show_fields(run: &RunRecord) {
         ("started", format!("{} by {}", run.started_at, print::or_dash(run.spec.started_by.as_ref()))),
         ("preparing", print::or_dash(preparation_time(run))),
         ("took", Span::from(elapsed_time(run)).to_string()),
+        ("trace", print::or_dash(run.spec.labels.get(api::run::TRACE_LABEL))),
     ];
     for (name, value) in fields {
         if value != "-" {

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use trees::Snapshot;
 
 /// The variables of the user's shell that every batch gets, because runners find, build and judge code by them.
-pub const ALWAYS_PASSED: [&str; 15] = [
+/// `TRACESTATE` goes with the `TRACEPARENT` that a worker sets.
+pub const ALWAYS_PASSED: [&str; 16] = [
     "CI",
     "PATH",
     "PYTHONPATH",
@@ -23,6 +24,7 @@ pub const ALWAYS_PASSED: [&str; 15] = [
     "RUSTFLAGS",
     "NEXTEST_PROFILE",
     "NEXTEST_TEST_THREADS",
+    otlp::context::TRACESTATE_VARIABLE,
 ];
 
 /// Patterns of the variables that describe a machine or a terminal, so that a worker rightly has its own.

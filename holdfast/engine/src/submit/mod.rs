@@ -19,6 +19,7 @@ mod task_outcome;
 pub mod waiting;
 pub mod watch;
 
+use crate::callers_trace;
 use crate::differences;
 use crate::files::supply::Supply;
 use crate::files::{self, FileOptions, Sources};
@@ -33,7 +34,6 @@ use cli_base::{CliError, ClusterArgs, amount, pair, print};
 use client::Client;
 use input::TaskLines;
 use junit::Junit;
-use otlp::context::TRACEPARENT_VARIABLE;
 use quote::Template;
 use run::{EarlyExit, Run};
 use screen::Screen;
@@ -142,16 +142,6 @@ pub struct SubmitCommand {
     /// Give up when no coordinator has responded for this many seconds.
     #[arg(long, default_value_t = 120, value_name = "SECONDS")]
     pub give_up_seconds: u64,
-}
-
-/// Returns a client whose requests belong to the trace in `TRACEPARENT`, if that variable holds a valid one.
-pub(crate) fn in_callers_trace(client: &Client) -> Client {
-    match std::env::var(TRACEPARENT_VARIABLE) {
-        Ok(traceparent) if otlp::context::parse(&traceparent).is_some() => {
-            client.with_traceparent(traceparent.trim())
-        }
-        _ => client.clone(),
-    }
 }
 
 /// Parses an option's value as a number of seconds above 0.
@@ -273,7 +263,7 @@ impl SubmitCommand {
         }
 
         run.begin_sending(&run_id, tasks, &chosen.collection_errors);
-        let sent = self.start_run_and_send(&in_callers_trace(client), run, &run_id).await;
+        let sent = self.start_run_and_send(&callers_trace::join(client), run, &run_id).await;
         let sent = sent.map_err(|source| CliError::NotSubmitted {
             advice: how_to_continue(&run_id, run.tasks.len()),
             run_id: run_id.clone(),

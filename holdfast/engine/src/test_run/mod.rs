@@ -440,12 +440,16 @@ impl TestCommand {
         lead_in.lap(Part::Other);
         let mut new_run = self.new_run(run, &setup, repeats);
         new_run.labels.insert(LEAD_IN_LABEL.to_owned(), lead_in.label());
+        let mut trace = RunSpan::begin(&run.run_id, began);
+        new_run.labels.extend(trace.trace_id().map(|id| (api::run::TRACE_LABEL.to_owned(), id.to_string())));
         let record = StartedRun::start(client, &new_run, setup.patience, screen).await?;
         run.number = record.number;
         let page = setup.page_prefix.as_ref().map(|prefix| format!("{prefix}{}", record.number));
         let title = format!("run {}  {}", record.number, page.as_deref().unwrap_or_default());
         screen.remark(title.trim_end());
-        let mut trace = RunSpan::begin(&run.run_id, began);
+        if let Some(id) = trace.trace_id() {
+            screen.remark(&format!("trace {id}"));
+        }
         run.traced_client = trace.client(client);
 
         // Plan the batches. A detached run only submits them.

@@ -3,10 +3,11 @@
 //! The spans of the batches are children of the run's span, which in turn is a child of the CI job's span. So are the
 //! parts of the run's time.
 
+use crate::callers_trace;
 use api::timeline::RunTimeline;
 use client::Client;
 use otlp::context::TRACEPARENT_VARIABLE;
-use otlp::{Export, Origin, Span, SpanKind};
+use otlp::{Export, Origin, Span, SpanKind, TraceId};
 use std::time::{Duration, Instant};
 
 /// How long the command waits at its end for the run's timeline, and then for the spans to reach the collector.
@@ -39,10 +40,16 @@ impl RunSpan {
 
     /// Returns a client whose requests belong to the run's span, or to the caller's trace if the run has no span.
     pub fn client(&self, client: &Client) -> Client {
+        let client = callers_trace::join(client);
         match &self.span {
             Some(span) => client.with_traceparent(&span.context().traceparent()),
-            None => crate::submit::in_callers_trace(client),
+            None => client,
         }
+    }
+
+    /// The id of the run's trace. The nodes may record the caller's trace although this command exports nothing.
+    pub fn trace_id(&self) -> Option<TraceId> {
+        self.span.as_ref().map(|span| span.context().trace).or_else(callers_trace::id)
     }
 
     /// Adds a child span for each part of the run's time, such as `run.waiting`. The run must have ended.
@@ -77,6 +84,10 @@ impl RunSpan {
                 span.fail(format!("exit code {code}"));
             }
         }
+
         self.export.shutdown(FLUSH_LIMIT).await;
+        if let Some(loss) = self.export.counts().lost_spans() {
+            eprintln!("warning: {loss}. Check the collector and OTEL_EXPORTER_OTLP_ENDPOINT.");
+        }
     }
 }

@@ -38,6 +38,8 @@ pub const MAX_FAILURES_LABEL: &str = "max_failures";
 pub const UNCOMMITTED_LABEL: &str = "uncommitted";
 /// The label of a run that says how many seconds it took to get its files to the workers.
 pub const PREPARING_LABEL: &str = "preparing_seconds";
+/// The label of a run that has the id of its OpenTelemetry trace, if it is traced.
+pub const TRACE_LABEL: &str = "trace_id";
 
 /// The task id of a rerun contains this if its tests failed on a confirmed bad worker. A test that passes in such a
 /// rerun counts as passed instead of flaky.
