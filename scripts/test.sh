@@ -145,7 +145,7 @@ fetch_test_tools() {
     alertmanager || true
     helm_program || true
     tool victoria-metrics victoria-metrics || true
-    python_package opentelemetry-proto "$opentelemetry_proto_version" || true
+    python_package "${otlp_packages[@]}" || true
     python_package pytest "$pytest_version" || true
     python_package "${pytest_plugins[@]}" || true
     python_package schemathesis "$schemathesis_version" || true
@@ -159,7 +159,7 @@ fetch_test_tools() {
 # The steps that need nothing compiled and have no deadlines.
 check_files() {
     if python_package "${pytest_plugins[@]}"; then
-        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache scripts holdfast/runners/python testbed/tests/{it,compatibility,site} testbed/{fleet,hosts,kubernetes,samples,transfer}
+        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache scripts holdfast/runners/python testbed/tests/{it,compatibility,site} testbed/{fleet,hosts,kubernetes,samples,transfer} testbed/otlp/every_protocol.py
         step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" scripts holdfast/runners/python testbed/{fleet,hosts,kubernetes,transfer} testbed/samples/*.py
         step "the judge's rules" env PYTHONPATH=testbed python3 -B -m unittest hosts.test_judge
     else

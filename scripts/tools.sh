@@ -61,8 +61,8 @@ pytest_version=8.4.2
 # A second environment: a newer pytest with the plugins that projects have, and the linters of our own plugin.
 pytest_plugins=(pytest-xdist 3.9.0 pytest==9.2.0 pytest-cov==7.1.0 pytest-html==4.2.0 pytest-rerunfailures==16.7
     pytest-dependency==0.6.1 syrupy==7.0.4 freezegun==1.5.5 allure-pytest==2.16.2 ruff==0.17.8 mypy==2.5.0)
-# What the tests' OTLP receiver decodes with.
-opentelemetry_proto_version=1.45.2
+# What the tests' OTLP receivers decode with.
+otlp_packages=(opentelemetry-proto 1.45.2 grpcio==1.86.1)
 
 # A kubectl that knows today's kustomizations: the system's, or conda-forge's where micromamba is here.
 kustomizer() {

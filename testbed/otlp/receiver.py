@@ -66,6 +66,7 @@ def spans(message):
                     "span_id": span.span_id.hex(),
                     "parent_span_id": span.parent_span_id.hex(),
                     "name": span.name,
+                    "trace_state": span.trace_state,
                     "kind": Span.SpanKind.Name(span.kind),
                     "status": Status.StatusCode.Name(span.status.code),
                     "start": span.start_time_unix_nano,
@@ -98,7 +99,8 @@ def metrics(message):
         resource = attributes(of.resource.attributes)
         for scope in of.scope_metrics:
             for metric in scope.metrics:
-                yield {"name": metric.name, "unit": metric.unit, "resource": resource}
+                exemplars = [one.trace_id.hex() for point in metric.histogram.data_points for one in point.exemplars]
+                yield {"name": metric.name, "unit": metric.unit, "exemplars": exemplars, "resource": resource}
 
 
 class Seen:

@@ -23,14 +23,20 @@ const LIMIT: Duration = Duration::from_secs(90);
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef";
 
 /// A private certificate authority.
-struct Authority {
-    pem: String,
+pub struct Authority {
+    pub pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
     fn new() -> Authority {
+        Authority::named("rcgen self signed cert")
+    }
+
+    /// OpenSSL takes a certificate for self-signed if it has its authority's name, as by default.
+    pub fn named(name: &str) -> Authority {
         let mut params = CertificateParams::new(Vec::<String>::new()).unwrap();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
         let pem = params.self_signed(&key).unwrap().pem();
@@ -38,7 +44,7 @@ impl Authority {
     }
 
     /// Writes a node's certificate and key; returns the certificate's text.
-    fn write(&self, cert: &Path, key: &Path) -> String {
+    pub fn write(&self, cert: &Path, key: &Path) -> String {
         self.write_ending(cert, key, 4096)
     }
 

@@ -1,5 +1,6 @@
 //! Traces, metrics and log lines as a collector gets them, decoded by the protocol's own package.
 
+mod protocols;
 mod tail_sampling;
 mod variables;
 
@@ -45,9 +46,16 @@ struct Collector {
 
 impl Collector {
     async fn start(python: &Path, folder: &Path) -> Collector {
+        Collector::run(python, folder, "receiver.py", &[]).await
+    }
+
+    /// Runs a script of `testbed/otlp`, which prints its ports to `collector.log`.
+    async fn run(python: &Path, folder: &Path, script: &str, files: &[&Path]) -> Collector {
         let log = folder.join("collector.log");
-        let program = root().join("testbed/otlp/receiver.py").display().to_string();
-        let process = ChildProcess::spawn("collector", python, &[program], &log, Lifetime::WithParent)
+        let mut arguments =
+            vec!["-B".to_owned(), root().join("testbed/otlp").join(script).display().to_string()];
+        arguments.extend(files.iter().map(|file| file.display().to_string()));
+        let process = ChildProcess::spawn("collector", python, &arguments, &log, Lifetime::WithParent)
             .expect("a collector");
         let port = wait::until("the collector's port", LIMIT, || async {
             let text = std::fs::read_to_string(&log).unwrap_or_default();
@@ -557,7 +565,10 @@ async fn a_repair_is_one_trace(traced: &Traced) {
         assert!(!lines.is_empty(), "{file} does not name {incident}: {text}");
         lines
     };
-    for line in lines_about_it("recovery.log") {
+    let (of_incident, of_repair): (Vec<_>, Vec<_>) =
+        lines_about_it("recovery.log").into_iter().partition(|line| line.contains("incident_log"));
+    assert!(of_incident[0].contains("incident opened: ") && !of_repair.is_empty(), "{of_incident:?}");
+    for line in of_repair {
         assert!(line.ends_with(&format!(" incident={incident} trace_id={trace}")), "{line}");
     }
     for line in lines_about_it("recovery/audit.jsonl") {
@@ -664,6 +675,13 @@ impl Trace {
     }
 }
 
+/// Every test gets the caller's trace state and the host's attributes, but not the worker's name.
+const CHECK_OF_VARIABLES: &str = "import os
+def pytest_runtest_setup():
+    names = ['TRACESTATE', 'OTEL_RESOURCE_ATTRIBUTES', 'OTEL_SERVICE_NAME']
+    assert [os.environ.get(name) for name in names] == ['ci=7', 'rack=4', None]
+";
+
 /// One test that fails, one that passes when it runs again, and many that pass.
 const SUITE: &str = r#"
 import os, pytest
@@ -690,9 +708,14 @@ async fn a_run_can_be_read(python: &Path, tests: usize, most_spans: usize) {
     let traced = Traced::start(python).await;
     let project = tempfile::tempdir().unwrap();
     std::fs::write(project.path().join("test_many.py"), SUITE.replace("COUNT", &tests.to_string())).unwrap();
+    std::fs::write(project.path().join("conftest.py"), CHECK_OF_VARIABLES).unwrap();
     let addresses = traced.cluster.addresses().join(",");
     let worker = ["worker", "--id", "w-1", "--coordinators", &addresses, "--slots", "2"].map(str::to_owned);
-    let mut worker = beside(&traced, "submit", &worker, &[]);
+    let identity = [
+        ("OTEL_SERVICE_NAME", "mine".to_owned()),
+        ("OTEL_RESOURCE_ATTRIBUTES", "service.version=7,rack=4".to_owned()),
+    ];
+    let mut worker = beside(&traced, "submit", &worker, &identity);
     // A run that finds no worker plans for many slots, and each of those batches has its own spans.
     traced.cluster.wait_for_workers(1).await.unwrap();
     let trace = "c".repeat(32);
@@ -705,11 +728,16 @@ async fn a_run_can_be_read(python: &Path, tests: usize, most_spans: usize) {
         .env("XDG_CACHE_HOME", project.path().join("cache"))
         .env("OTEL_EXPORTER_OTLP_ENDPOINT", &traced.collector.url)
         .env("TRACEPARENT", traceparent(&trace, true))
+        .env("TRACESTATE", "ci=7")
         .output();
     let ran = ran.await.unwrap();
     // Thousands are grouped.
     let out = String::from_utf8_lossy(&ran.stdout).replace(',', "");
     assert!(out.contains(&format!("{tests} passed 1 failed 1 flaky")), "{out}");
+    let printed = format!("{out}{}", String::from_utf8_lossy(&ran.stderr));
+    assert!(printed.contains(&format!("trace {trace}")), "{printed}");
+    let record: Value = traced.cluster.client().unwrap().get("/api/runs/1").await.unwrap();
+    assert_eq!(record["spec"]["labels"]["trace_id"], trace);
     let look = |seen: &Seen| {
         let trace = seen.trace(&trace);
         trace.is_one_tree()?;
@@ -721,6 +749,7 @@ async fn a_run_can_be_read(python: &Path, tests: usize, most_spans: usize) {
         let run = trace.0.values().find(|span| span["name"] == "run");
         let run = run.ok_or_else(|| format!("no span of the run: {}", trace.names()))?;
         assert_eq!(run["attributes"]["test.suite.run.status"], "failure");
+        assert_eq!(run["trace_state"], "ci=7");
 
         let names = trace.0.values().filter_map(|span| span["name"].as_str());
         let mut parts: Vec<&str> = names.filter(|name| name.starts_with("run.")).collect();

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Starts a monitor that watches `cluster` and exports to `collector`.
-fn monitor(cluster: &Cluster, collector: &Collector, log: &str, more: &[(&str, &str)]) -> ChildProcess {
+pub fn monitor(cluster: &Cluster, collector: &Collector, log: &str, more: &[(&str, &str)]) -> ChildProcess {
     let arguments = ["--interval", "1", "--listen", "127.0.0.1:0", "--nodes", &cluster.addresses()[0]];
     let common =
         [("OTEL_EXPORTER_OTLP_ENDPOINT", collector.url.as_str()), ("OTEL_BLRP_SCHEDULE_DELAY", "50")];
