@@ -8,6 +8,11 @@
 # intervals of up to a minute. That is why a rule that the monitor can explain waits at least 75 seconds: it then rests
 # on two scrapes, and the monitor's diagnosis has arrived.
 #
+# No `for` lies between 3 and 10 minutes. A restarted Prometheus restores an alert only from 10 minutes on, and Alertmanager
+# resolves one that has not come back after 3.
+#
+# An alert links to the incident that it is about, if its rule can tell which that is, and otherwise to the list.
+#
 # A rule that looks back keeps firing after the fault has ended, when the alert that explained it is gone; such a rule asks
 # whether that one has just fired.
 groups:
@@ -118,7 +123,7 @@ groups:
             Do this   Start the missing nodes with their old data directories. If all are running, run `holdfast doctor`.
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnoleader{{ end }}'
           dashboard_url: &raft '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          incident_url: &outage '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, stops_service=''true''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastInsufficientMembers
         # The cluster's voters count, not the targets. A cluster that has a leader has a quorum, whatever Prometheus reaches.
@@ -149,7 +154,7 @@ groups:
           description: 'Voters of job {{ $labels.job }} that answer: {{ $value }}, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastinsufficientmembers{{ end }}'
           dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: *incident
+          incident_url: *outage
 
       - alert: HoldfastMembersDown
         # Half of the time within 5 minutes: a rolling restart takes each node down for less, and one that comes and
@@ -173,7 +178,7 @@ groups:
           description: '{{ $labels.instance }} of job {{ $labels.job }} has not answered for most of the last 5 minutes. A cluster of three survives the loss of one, one of five the loss of two.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmembersdown{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
 
       - alert: HoldfastCrashLoop
         # Each time it is started again within seconds, and no alert on its death has time to fire. A node counts its own
@@ -215,7 +220,7 @@ groups:
           description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} was restarted {{ $value }} times within the last hour. It serves for a while after each crash; the end of its log says why it ended.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastcrashloop{{ end }}'
           dashboard_url: &node '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastNotFounded
         expr: |
@@ -228,7 +233,7 @@ groups:
           description: 'For 10 minutes every coordinator of job {{ $labels.job }} that answers has been waiting for the others. A cluster is founded once all configured nodes answer with the same list.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnotfounded{{ end }}'
           dashboard_url: *raft
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastNodeNotServing
         expr: |
@@ -246,7 +251,7 @@ groups:
           description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} of job {{ $labels.job }} has been in role {{ $labels.state }} for more than a minute. The process runs; role_detail in its status says why.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnodenotserving{{ end }}'
           dashboard_url: *node
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastTooManyLeaderChanges
         # Only those that nobody asked for: who hands leadership over, as each node does that is stopped,
@@ -267,7 +272,7 @@ groups:
           description: '{{ $value | printf "%.0f" }} leader changes were seen by one coordinator of job {{ $labels.job }} within 15 minutes, and as many elections. Each one holds up writes for a moment; late heartbeats, slow disks and timers that are too short are the usual causes.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttoomanyleaderchanges{{ end }}'
           dashboard_url: *raft
-          incident_url: *incident
+          incident_url: *incidents
 
   - name: holdfast-watchers
     interval: 15s
@@ -279,15 +284,15 @@ groups:
           max by (cluster, job) (instance:holdfast_coordinator_up)
             or
           absent(last_over_time(instance:holdfast_coordinator_up[1d]))
-        for: 5m
+        for: 150s
         labels:
           severity: critical
         annotations:
           summary: 'Prometheus watches no coordinator.'
-          description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
+          description: 'For more than 2 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttargetsmissing{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastScrapesFail
         expr: |
@@ -300,7 +305,7 @@ groups:
           description: 'For 2 minutes every scrape of job {{ $labels.job }} has failed, while the monitor sees tasks accepted. Check the job''s token, scheme and certificates; the Targets page of Prometheus has the error.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastscrapesfail{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastMonitorGone
         # Who watches the watcher: a silent monitor does not mean a healthy cluster. Of several clusters each has its own.
@@ -320,7 +325,7 @@ groups:
           description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitorgone{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastMonitorStalled
         expr: |
@@ -333,20 +338,20 @@ groups:
           description: 'Monitor {{ $labels.instance }} has finished no round for 3 minutes; what it shows is old.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitorstalled{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastMonitorDiscoveryFails
         expr: |
           holdfast_monitor_discovery_failing > 0
-        for: 5m
+        for: 10m
         labels:
           severity: warning
         annotations:
           summary: 'The monitor can''t read its list of nodes.'
-          description: 'For 5 minutes monitor {{ $labels.instance }} has failed to read its `nodes_file` or to resolve its `dns` name. It watches the nodes that it knew, and will miss new ones. Its log has the error.'
+          description: 'For 10 minutes monitor {{ $labels.instance }} has failed to read its `nodes_file` or to resolve its `dns` name. It watches the nodes that it knew, and will miss new ones. Its log has the error.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitordiscoveryfails{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastMonitorLosesHistory
         # One slow write loses a few rounds; this is a lasting loss.
@@ -360,7 +365,7 @@ groups:
           description: 'For 10 minutes monitor {{ $labels.instance }} has been losing rounds, so its charts have gaps. Detection still works. Check the free space and the speed of the disk under its `output_dir`.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitorloseshistory{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastRecoveryGone
         # Only where one has been scraped: a cluster can do without. A Prometheus that restarts while the monitor is down
@@ -381,7 +386,7 @@ groups:
           description: 'No recovery daemon has answered for 2 minutes. The cluster may be healthy, but faults are not repaired automatically.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverygone{{ end }}'
           dashboard_url: &recovery '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastRecoveryStalled
         expr: |
@@ -394,7 +399,7 @@ groups:
           description: 'Recovery daemon {{ $labels.instance }} has finished no round for 7 minutes; nothing is repaired.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverystalled{{ end }}'
           dashboard_url: *recovery
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastRecoveryAlertsFail
         # The daemon retries at least every 5 minutes, so a receiver that stays away fails in every window.
@@ -408,7 +413,7 @@ groups:
           description: 'For 10 minutes recovery daemon {{ $labels.instance }} has failed to send to its {{ $labels.receiver }}. Repairs continue, but an incident that needs an operator may reach no one. `holdfast repair status` shows the receiver and the error.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoveryalertsfail{{ end }}'
           dashboard_url: *recovery
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastDrill
         # One alert for each route of a real incident.
@@ -427,7 +432,7 @@ groups:
           description: 'Nothing is wrong: an operator runs drill {{ $labels.drill }} to check that alerts arrive.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdrill{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
   - name: holdfast-watchdog
     interval: 5s
@@ -448,4 +453,4 @@ groups:
           description: 'This alert always fires. It goes to an outside service that alerts an operator when it stops arriving: then no other alert would arrive either.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwatchdog{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents

@@ -134,7 +134,7 @@ groups:
           description: 'This alert is for the recovery daemon only. It also fires during a planned restart.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwakeup{{ end }}'
           dashboard_url: &recovery '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
 
       # Incidents that explain other alerts. They outlast their end by two minutes, as a scraped symptom may.
       - record: incident:holdfast_recent
@@ -186,7 +186,7 @@ groups:
           description: 'This alert is sent to no one. It inhibits the alerts that would report the same incident again.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdiagnosed{{ end }}'
           dashboard_url: *recovery
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastProcessCrash
         expr: |
@@ -386,7 +386,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastserviceoutage{{ end }}'
-          dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          dashboard_url: '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident: *id
           incident_url: *page
 
@@ -411,7 +411,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrunsaffected{{ end }}'
-          dashboard_url: *overview
+          dashboard_url: '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident: *id
           incident_url: *page
 
@@ -472,7 +472,7 @@ groups:
           description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} reports that its {{ $labels.check }} thread has been stuck in one operation for more than 10 seconds. Seen without the monitor.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnodestuck{{ end }}'
           dashboard_url: *node
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastIntegrityDamaged
         expr: |
@@ -490,7 +490,7 @@ groups:
           description: 'The last check of the {{ $labels.part }} of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} found damage. Seen without the monitor.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastintegritydamaged{{ end }}'
           dashboard_url: *storage
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastPeersCutOff
         expr: |
@@ -505,7 +505,7 @@ groups:
           description: 'For a minute {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has had no connection to {{ $value }} of its peers, though every coordinator answers Prometheus. Seen without the monitor.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastpeerscutoff{{ end }}'
           dashboard_url: *raft
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastFollowerLags
         expr: |
@@ -522,7 +522,7 @@ groups:
           description: 'For 2 minutes {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been more than 1,000 entries behind the leader; it is {{ $value }} now. Seen without the monitor.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastfollowerlags{{ end }}'
           dashboard_url: *raft
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastStoreUnhealthy
         expr: |
@@ -540,7 +540,7 @@ groups:
           description: 'For a minute the database of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has taken no writes. Tasks continue; finished tasks can''t be looked up there.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfaststoreunhealthy{{ end }}'
           dashboard_url: *storage
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastStoreLags
         expr: |
@@ -553,7 +553,7 @@ groups:
           description: 'For 10 minutes the database of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been more than 100,000 entries behind what is applied. The log can''t be shortened before it has caught up.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfaststorelags{{ end }}'
           dashboard_url: *storage
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastClockOffset
         # A node that answers late also seems to have a wrong clock. One whose clock makes it reject its peers'
@@ -574,4 +574,4 @@ groups:
           description: '{{ if $labels.peer }}For a minute the wall clocks of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} and {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} have been {{ $value | printf "%.2f" }} s apart, more than 0.25 s. Leases and elections do not use the wall clock; timestamps, logs and tokens do.{{ else }}A host whose clock is far off rejects valid certificates, and loses contact with the cluster. The incident names the clock.{{ end }}'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastclockoffset{{ end }}'
           dashboard_url: *node
-          incident_url: *incident
+          incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''clock_offset''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'

@@ -18,7 +18,7 @@ groups:
           description: 'The last backup of job {{ $labels.job }} was sent {{ $value | printf "%.0f" }} hours ago; one a day is expected.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbackuptooold{{ end }}'
           dashboard_url: &storage '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
 
       - alert: HoldfastBackupMissing
         # It was there 26 hours ago: a new cluster has a day's time.
@@ -34,7 +34,7 @@ groups:
           description: 'The coordinators of job {{ $labels.job }} have been running for more than 26 hours and have sent no backup.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbackupmissing{{ end }}'
           dashboard_url: *storage
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastCertificateExpires
         expr: |
@@ -47,12 +47,12 @@ groups:
           description: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} ends in {{ $value | printf "%.1f" }} days. The node loads a new one without a restart.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastcertificateexpires{{ end }}'
           dashboard_url: &node '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastCertificateExpiresNow
         expr: |
           (holdfast_tls_certificate_end_timestamp_seconds - time()) / 86400 < 3
-        for: 5m
+        for: 2m
         labels:
           severity: critical
         annotations:
@@ -60,7 +60,7 @@ groups:
           description: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} ends in {{ $value | printf "%.1f" }} days; then no client can connect to it.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastcertificateexpiresnow{{ end }}'
           dashboard_url: *node
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastRecoveryHalted
         expr: |
@@ -73,14 +73,14 @@ groups:
           description: 'Recovery daemon {{ $labels.instance }} has been unable to write its audit or to finish a round for a minute.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoveryhalted{{ end }}'
           dashboard_url: &recovery '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastWouldNotStart
         expr: |
           max by (cluster, node) (holdfast_monitor_start_blocked) == 1
             or
           max by (cluster, job, instance) (holdfast_recovery_start_blocked) == 1
-        for: 5m
+        for: 10m
         labels:
           severity: warning
         annotations:
@@ -88,7 +88,7 @@ groups:
           description: 'It keeps running with its old settings, but its config or a file that it needs is broken. Fix that before it restarts.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwouldnotstart{{ end }}'
           dashboard_url: *recovery
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastRecoveryBrakeOn
         expr: |
@@ -103,7 +103,7 @@ groups:
           description: '{{ if $labels.node }}No recovery daemon repairs this node{{ else }}Recovery daemon {{ $labels.instance }} repairs nothing{{ end }} while it is paused. The pause may have been forgotten.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverybrakeon{{ end }}'
           dashboard_url: *recovery
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastMaintenanceForgotten
         expr: |
@@ -116,7 +116,7 @@ groups:
           description: 'The cluster of job {{ $labels.job }} accepts and assigns no tasks: it has been in maintenance for 4 hours. It may have been forgotten.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmaintenanceforgotten{{ end }}'
           dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastSnapshotsFail
         expr: |
@@ -130,7 +130,7 @@ groups:
           description: '{{ $value | printf "%.0f" }} snapshots of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} have failed within 30 minutes. Its log grows until one succeeds.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastsnapshotsfail{{ end }}'
           dashboard_url: *storage
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastMemberForgotten
         expr: |
@@ -143,7 +143,7 @@ groups:
           description: '{{ $value }} voters of job {{ $labels.job }} neither answer nor are named in a node''s config. Each one weakens the quorum until it is removed.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmemberforgotten{{ end }}'
           dashboard_url: &raft '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: *incident
+          incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''forgotten_voter''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastVersionsDiffer
         expr: |
@@ -156,7 +156,7 @@ groups:
           description: '{{ $value }} versions have run in job {{ $labels.job }} for an hour. New behaviour waits until every node runs the newer one.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastversionsdiffer{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastLogLinesLost
         expr: |
@@ -170,12 +170,12 @@ groups:
           description: '{{ $value | printf "%.0f" }} lines of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} were lost within 15 minutes: its log can''t be written, or not fast enough.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastloglineslost{{ end }}'
           dashboard_url: *node
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastNodeLabelOverwritten
         expr: |
           count by (cluster, job) (holdfast_raft_term{exported_node!=""} or holdfast_monitor_anomalies{exported_node!=""})
-        for: 5m
+        for: 10m
         labels:
           severity: warning
         annotations:
@@ -183,7 +183,7 @@ groups:
           description: 'Alerts name the wrong node, and two failures may become one alert. Set honor_labels: true in that job.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnodelabeloverwritten{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastExportFails
         # A collector that is started again loses a message or two; this is a lasting loss.
@@ -197,4 +197,4 @@ groups:
           description: '{{ $value | printf "%.0f" }} items ({{ $labels.signal }}) of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} did not reach the OpenTelemetry collector in the last 5 minutes, and it has been so for 10 minutes. They are lost; the cluster itself is not affected.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastexportfails{{ end }}'
           dashboard_url: *node
-          incident_url: *incident
+          incident_url: *incidents

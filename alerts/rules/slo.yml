@@ -179,7 +179,7 @@ groups:
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} fail with a server error; the objective allows 0.1 %. At this pace the month''s budget is gone within days.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwriteerrorsburnfast{{ end }}'
           dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
 
       - alert: HoldfastWriteLatencyBurnFast
         expr: |
@@ -204,7 +204,7 @@ groups:
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} take longer than 0.25 s; the objective allows 1 %. At this pace the month''s budget is gone within days.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwritelatencyburnfast{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
   - name: holdfast-slo-days
     interval: 2m
@@ -276,7 +276,7 @@ groups:
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} fail with a server error; the objective allows 0.1 %.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwriteerrorsburnslow{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastWriteLatencyBurnSlow
         expr: |
@@ -301,7 +301,7 @@ groups:
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} take longer than 0.25 s; the objective allows 1 %.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwritelatencyburnslow{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents
 
   # Only the leader counts a run, so the nodes' counters are summed. A window without runs has the ratio 0.
   - name: holdfast-slo-runs
@@ -341,4 +341,4 @@ groups:
           description: '{{ $value | humanizePercentage }} of the runs on job {{ $labels.job }} end without a verdict; the objective allows 1 %.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrunverdictsburn{{ end }}'
           dashboard_url: *overview
-          incident_url: *incident
+          incident_url: *incidents

@@ -34,7 +34,7 @@ groups:
           description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes, and no worker is running.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnoworkers{{ end }}'
           dashboard_url: &waiting '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''no_workers''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastTasksUnplaceable
         # Without any worker all tasks are, and the alert above says it.
@@ -50,7 +50,7 @@ groups:
           description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes for a worker with {{ $labels.requirement | reReplaceAll "[]@<]|:/" "$0 " }}. No running worker has that: they wait until one comes.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttasksunplaceable{{ end }}'
           dashboard_url: *waiting
-          incident_url: *incident
+          incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''unplaceable_tasks''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastBacklogGrows
         # A large run makes a long queue at once, and it gets shorter; this one gets longer.
@@ -70,7 +70,7 @@ groups:
           description: '{{ $value }} tasks of job {{ $labels.job }} wait for a free slot, and for 4 minutes their number has grown. Every worker that could take them is busy: start more workers, or find out what holds them up.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbackloggrows{{ end }}'
           dashboard_url: *waiting
-          incident_url: *incident
+          incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
 
       - alert: HoldfastTasksStartLate
         # For planning, and for nobody's sleep: a large run waits for its own tests.
@@ -86,7 +86,7 @@ groups:
           description: '{{ $value | humanizePercentage }} of the tasks that job {{ $labels.job }} started within the last hour had waited for more than 2 minutes; the objective allows 5 %. More slots would shorten the runs.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttasksstartlate{{ end }}'
           dashboard_url: *waiting
-          incident_url: *incident
+          incident_url: *incidents
 
       - alert: HoldfastWorkerFails
         expr: |
@@ -99,7 +99,7 @@ groups:
           description: '{{ $value }} tasks have failed on worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }}, while other workers passed tasks like them. `holdfast workers list` says whether it is held. Look at its host: a variable, a service or a package differs from the other hosts.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastworkerfails{{ end }}'
           dashboard_url: *waiting
-          incident_url: *incident
+          incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''bad_worker''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastWorkerHeld
         expr: |
@@ -112,7 +112,7 @@ groups:
           description: 'A program, a directory or disk space is missing on the host of worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }}. It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
           runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastworkerheld{{ end }}'
           dashboard_url: *waiting
-          incident_url: *incident
+          incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''worker_held''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       # Only a monitor that sees a node can end it. Otherwise the rule keeps its own last result, until the monitor has been
       # gone for a day: the cluster may no longer exist.

@@ -489,7 +489,7 @@ tests:
       - series: 'up{cluster="c1", job="monitor", instance="m:9090"}'
         values: '1x60'
     alert_rule_test:
-      - eval_time: 4m
+      - eval_time: 2m
         alertname: HoldfastTargetsMissing
         exp_alerts: []
       - eval_time: 6m
@@ -500,7 +500,7 @@ tests:
             exp_annotations:
               dashboard_url: ''
               incident_url: ''
-              description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
+              description: 'For more than 2 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
               runbook_url: ''
               summary: 'Prometheus watches no coordinator.'
 
@@ -934,7 +934,7 @@ tests:
             exp_annotations:
               dashboard_url: ''
               incident_url: ''
-              description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
+              description: 'For more than 2 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
               runbook_url: ''
               summary: 'Prometheus watches no coordinator.'
 
@@ -1059,18 +1059,18 @@ tests:
     interval: 1m
     input_series:
       - series: 'holdfast_monitor_discovery_failing{cluster="c1", job="monitor", instance="m:8090"}'
-        values: '0 1 0 0 0 0 0 1x8'
+        values: '0 1 0 0 0 0 0 1x12'
     alert_rule_test:
       - eval_time: 7m
         alertname: HoldfastMonitorDiscoveryFails
         exp_alerts: []
-      - eval_time: 13m
+      - eval_time: 18m
         alertname: HoldfastMonitorDiscoveryFails
         exp_alerts:
           - exp_labels: {cluster: c1, job: monitor, instance: 'm:8090', severity: warning}
             exp_annotations:
               summary: 'The monitor can''t read its list of nodes.'
-              description: 'For 5 minutes monitor m:8090 has failed to read its `nodes_file` or to resolve its `dns` name. It watches the nodes that it knew, and will miss new ones. Its log has the error.'
+              description: 'For 10 minutes monitor m:8090 has failed to read its `nodes_file` or to resolve its `dns` name. It watches the nodes that it knew, and will miss new ones. Its log has the error.'
               runbook_url: ''
               dashboard_url: ''
               incident_url: ''

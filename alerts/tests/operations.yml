@@ -150,7 +150,7 @@ tests:
       - series: 'holdfast_tls_certificate_end_timestamp_seconds{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
         values: '172800x60'
     alert_rule_test:
-      - eval_time: 4m
+      - eval_time: 1m
         alertname: HoldfastCertificateExpiresNow
         exp_alerts: []
       - eval_time: 10m
@@ -210,16 +210,16 @@ tests:
     interval: 1m
     input_series:
       - series: 'holdfast_monitor_start_blocked{cluster="c1", job="monitor", instance="m:8090", node="node-1"}'
-        values: '1x10'
+        values: '1x12'
       - series: 'holdfast_monitor_start_blocked{cluster="c1", job="monitor", instance="m:8090", node="node-2"}'
         values: '1x2 0x8'
       - series: 'holdfast_recovery_start_blocked{cluster="c1", job="recovery", instance="r:9090"}'
-        values: '1x10'
+        values: '1x12'
     alert_rule_test:
       - eval_time: 2m
         alertname: HoldfastWouldNotStart
         exp_alerts: []
-      - eval_time: 7m
+      - eval_time: 11m
         alertname: HoldfastWouldNotStart
         exp_alerts:
           - exp_labels:
@@ -482,14 +482,14 @@ tests:
     interval: 15s
     input_series:
       - series: 'holdfast_raft_term{cluster="c1", job="pods", instance="a:9090", node="machine-7", exported_node="node-1"}'
-        values: '1x40'
+        values: '1x48'
       - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="b:9090", node="node-2"}'
-        values: '1x40'
+        values: '1x48'
     alert_rule_test:
       - eval_time: 1m
         alertname: HoldfastNodeLabelOverwritten
         exp_alerts: []
-      - eval_time: 8m
+      - eval_time: 11m
         alertname: HoldfastNodeLabelOverwritten
         exp_alerts:
           - exp_labels:

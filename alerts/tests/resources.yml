@@ -5,6 +5,45 @@ rule_files:
 evaluation_interval: 5s
 
 tests:
+  - name: 'HoldfastLogSyncSlow: it ends with the incident, although its window still holds the slow syncs'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_log_sync_duration_seconds_bucket{cluster="c1", job="coordinator", instance="a:9090", node="node-1", le="0.5"}'
+        values: '0x60 15+15x29'
+      - series: 'holdfast_log_sync_duration_seconds_bucket{cluster="c1", job="coordinator", instance="a:9090", node="node-1", le="1"}'
+        values: '0+15x90'
+      - series: 'holdfast_log_sync_duration_seconds_bucket{cluster="c1", job="coordinator", instance="a:9090", node="node-1", le="+Inf"}'
+        values: '0+15x90'
+      - series: 'incident:holdfast_open{cluster="c1", job="monitor", node="node-1", kind="slow_follower", severity="warning"}'
+        values: '1x60 0x29'
+      - series: 'cluster:holdfast_monitors_watching{cluster="c1"}'
+        values: '1x90'
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="HoldfastLogSyncSlow", alertstate="firing"})
+        eval_time: 14m
+        exp_samples: [{labels: '{}', value: 1}]
+      - expr: ALERTS{alertname=~"HoldfastLogSync.*"}
+        eval_time: 17m
+        exp_samples: []
+
+  - name: 'HoldfastLogSyncSlow: the end of an incident says nothing about syncs that are still slow'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_log_sync_duration_seconds_bucket{cluster="c1", job="coordinator", instance="a:9090", node="node-1", le="0.5"}'
+        values: '0x70'
+      - series: 'holdfast_log_sync_duration_seconds_bucket{cluster="c1", job="coordinator", instance="a:9090", node="node-1", le="1"}'
+        values: '0+15x70'
+      - series: 'holdfast_log_sync_duration_seconds_bucket{cluster="c1", job="coordinator", instance="a:9090", node="node-1", le="+Inf"}'
+        values: '0+15x70'
+      - series: 'incident:holdfast_open{cluster="c1", job="monitor", node="node-1", kind="slow_follower", severity="warning"}'
+        values: '0x50 1x4 0x14'
+      - series: 'cluster:holdfast_monitors_watching{cluster="c1"}'
+        values: '1x70'
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="HoldfastLogSyncSlow", alertstate="firing"})
+        eval_time: 17m
+        exp_samples: [{labels: '{}', value: 1}]
+
   - name: 'HoldfastLogSyncSlow: syncs take up to a second'
     interval: 15s
     input_series:
@@ -138,7 +177,7 @@ tests:
       - eval_time: 11m
         alertname: HoldfastPeerRttHigh
         exp_alerts: []
-      - eval_time: 14m
+      - eval_time: 15m
         alertname: HoldfastPeerRttHigh
         exp_alerts:
           - exp_labels:
@@ -151,7 +190,7 @@ tests:
             exp_annotations:
               dashboard_url: ''
               incident_url: ''
-              description: 'The round trip between node-1 and node-2 has not been below 0.30 s for 5 minutes. Election time-outs must be ten times that.'
+              description: 'The round trip between node-1 and node-2 has been above 0.15 s for 10 minutes; it is 0.30 s. Election time-outs must be ten times that.'
               runbook_url: ''
               summary: 'The round trip from node-1 to node-2 is long.'
 
@@ -232,10 +271,10 @@ tests:
       - series: 'holdfast_disk_size_bytes{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
         values: '40000000000x400'
     alert_rule_test:
-      - eval_time: 6m
+      - eval_time: 11m
         alertname: HoldfastDiskNearlyFull
         exp_alerts: []
-      - eval_time: 8m
+      - eval_time: 13m
         alertname: HoldfastDiskNearlyFull
         exp_alerts:
           - exp_labels:

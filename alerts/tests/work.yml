@@ -167,6 +167,10 @@ tests:
         values: '1x20'
       - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="a&b", kind="deadlock", node="n#1", id="deadlock-n#1-7"}'
         values: '7x20'
+      - series: 'holdfast_monitor_open_incident{cluster="a&b", cause="hung", id="deadlock-n#1-7"}'
+        values: '1x20'
+      - series: 'holdfast_monitor_open_incident{cluster="a&b", cause="worker_held", id="held#7"}'
+        values: '1x20'
     alert_rule_test:
       - eval_time: 3m
         alertname: HoldfastWorkerHeld
@@ -178,7 +182,7 @@ tests:
               worker: '@All <!here> [a](http://b)'
             exp_annotations:
               dashboard_url: ''
-              incident_url: 'https://monitor.example.com/incidents/deadlock-n%231-7'
+              incident_url: 'https://monitor.example.com/incidents/held%237'
               description: 'A program, a directory or disk space is missing on the host of worker @ All < !here> [a] (http:/ /b). It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
               runbook_url: ''
               summary: 'Worker @ All < !here> [a] (http:/ /b) can''t run what other workers can.'
@@ -237,7 +241,7 @@ tests:
               severity: 'info'
             exp_annotations:
               dashboard_url: 'https://grafana.example.com/d/holdfast-waiting?var-cluster=c1&from=5400000&to=now'
-              incident_url: 'https://monitor.example.com/incidents/deadlock-node-1-7'
+              incident_url: 'https://monitor.example.com/incidents'
               description: '10% of the tasks that job coordinator started within the last hour had waited for more than 2 minutes; the objective allows 5 %. More slots would shorten the runs.'
               runbook_url: 'https://docs.example.com/runbooks.md#holdfasttasksstartlate'
               summary: 'Tasks wait long for a worker.'

@@ -95,7 +95,7 @@ spec:
               Do this   Start the missing nodes with their old data directories. If all are running, run `holdfast doctor`.
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnoleader{{ end }}'
             dashboard_url: &raft '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+            incident_url: &outage '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, stops_service=''true''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
         - alert: HoldfastInsufficientMembers
           expr: |
             (
@@ -124,7 +124,7 @@ spec:
             description: 'Voters of job {{ $labels.job }} that answer: {{ $value }}, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastinsufficientmembers{{ end }}'
             dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: *incident
+            incident_url: *outage
         - alert: HoldfastMembersDown
           expr: |
             avg_over_time(instance:holdfast_coordinator_up[5m]) < 0.5
@@ -145,7 +145,7 @@ spec:
             description: '{{ $labels.instance }} of job {{ $labels.job }} has not answered for most of the last 5 minutes. A cluster of three survives the loss of one, one of five the loss of two.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmembersdown{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
         - alert: HoldfastCrashLoop
           expr: |
             max_over_time(holdfast_repeated_crashes[2m]) > 0
@@ -178,7 +178,7 @@ spec:
             description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} was restarted {{ $value }} times within the last hour. It serves for a while after each crash; the end of its log says why it ended.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastcrashloop{{ end }}'
             dashboard_url: &node '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastNotFounded
           expr: |
             min by (cluster, job) (holdfast_raft_role{state="uninitialised"}) == 1
@@ -190,7 +190,7 @@ spec:
             description: 'For 10 minutes every coordinator of job {{ $labels.job }} that answers has been waiting for the others. A cluster is founded once all configured nodes answer with the same list.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnotfounded{{ end }}'
             dashboard_url: *raft
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastNodeNotServing
           expr: |
             max by (cluster, job, instance, node, state) (
@@ -207,7 +207,7 @@ spec:
             description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} of job {{ $labels.job }} has been in role {{ $labels.state }} for more than a minute. The process runs; role_detail in its status says why.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnodenotserving{{ end }}'
             dashboard_url: *node
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastTooManyLeaderChanges
           expr: |
             max by (cluster, job) (increase(holdfast_raft_leader_changes_total[15m])) >= 4
@@ -225,7 +225,7 @@ spec:
             description: '{{ $value | printf "%.0f" }} leader changes were seen by one coordinator of job {{ $labels.job }} within 15 minutes, and as many elections. Each one holds up writes for a moment; late heartbeats, slow disks and timers that are too short are the usual causes.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttoomanyleaderchanges{{ end }}'
             dashboard_url: *raft
-            incident_url: *incident
+            incident_url: *incidents
     - name: holdfast-watchers
       interval: 15s
       rules:
@@ -236,15 +236,15 @@ spec:
             max by (cluster, job) (instance:holdfast_coordinator_up)
               or
             absent(last_over_time(instance:holdfast_coordinator_up[1d]))
-          for: 5m
+          for: 150s
           labels:
             severity: critical
           annotations:
             summary: 'Prometheus watches no coordinator.'
-            description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
+            description: 'For more than 2 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttargetsmissing{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastScrapesFail
           expr: |
             cluster_job:holdfast_scrapes_fail
@@ -256,7 +256,7 @@ spec:
             description: 'For 2 minutes every scrape of job {{ $labels.job }} has failed, while the monitor sees tasks accepted. Check the job''s token, scheme and certificates; the Targets page of Prometheus has the error.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastscrapesfail{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastMonitorGone
           expr: |
             (
@@ -274,7 +274,7 @@ spec:
             description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitorgone{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastMonitorStalled
           expr: |
             rate(holdfast_monitor_round_duration_seconds_count[2m]) == 0
@@ -286,19 +286,19 @@ spec:
             description: 'Monitor {{ $labels.instance }} has finished no round for 3 minutes; what it shows is old.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitorstalled{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastMonitorDiscoveryFails
           expr: |
             holdfast_monitor_discovery_failing > 0
-          for: 5m
+          for: 10m
           labels:
             severity: warning
           annotations:
             summary: 'The monitor can''t read its list of nodes.'
-            description: 'For 5 minutes monitor {{ $labels.instance }} has failed to read its `nodes_file` or to resolve its `dns` name. It watches the nodes that it knew, and will miss new ones. Its log has the error.'
+            description: 'For 10 minutes monitor {{ $labels.instance }} has failed to read its `nodes_file` or to resolve its `dns` name. It watches the nodes that it knew, and will miss new ones. Its log has the error.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitordiscoveryfails{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastMonitorLosesHistory
           expr: |
             increase(holdfast_monitor_history_rounds_lost_total[5m]) > 0
@@ -310,7 +310,7 @@ spec:
             description: 'For 10 minutes monitor {{ $labels.instance }} has been losing rounds, so its charts have gaps. Detection still works. Check the free space and the speed of the disk under its `output_dir`.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitorloseshistory{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastRecoveryGone
           expr: |
             (
@@ -328,7 +328,7 @@ spec:
             description: 'No recovery daemon has answered for 2 minutes. The cluster may be healthy, but faults are not repaired automatically.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverygone{{ end }}'
             dashboard_url: &recovery '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastRecoveryStalled
           expr: |
             rate(holdfast_recovery_round_duration_seconds_count[5m]) == 0
@@ -340,7 +340,7 @@ spec:
             description: 'Recovery daemon {{ $labels.instance }} has finished no round for 7 minutes; nothing is repaired.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverystalled{{ end }}'
             dashboard_url: *recovery
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastRecoveryAlertsFail
           expr: |
             sum by (cluster, job, instance, receiver) (increase(holdfast_recovery_alerts_total{outcome="failed"}[7m])) > 0
@@ -352,7 +352,7 @@ spec:
             description: 'For 10 minutes recovery daemon {{ $labels.instance }} has failed to send to its {{ $labels.receiver }}. Repairs continue, but an incident that needs an operator may reach no one. `holdfast repair status` shows the receiver and the error.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoveryalertsfail{{ end }}'
             dashboard_url: *recovery
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastDrill
           expr: |
             label_replace(max by (cluster, drill) (holdfast_page_drill), "severity", "critical", "", "")
@@ -368,7 +368,7 @@ spec:
             description: 'Nothing is wrong: an operator runs drill {{ $labels.drill }} to check that alerts arrive.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdrill{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
     - name: holdfast-watchdog
       interval: 5s
       rules:
@@ -384,7 +384,7 @@ spec:
             description: 'This alert always fires. It goes to an outside service that alerts an operator when it stops arriving: then no other alert would arrive either.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwatchdog{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -496,7 +496,7 @@ spec:
             description: 'This alert is for the recovery daemon only. It also fires during a planned restart.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwakeup{{ end }}'
             dashboard_url: &recovery '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+            incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
         - record: incident:holdfast_recent
           expr: |
             max_over_time(incident:holdfast_open[2m]) > 0 and on (cluster) cluster:holdfast_monitors_watching
@@ -538,7 +538,7 @@ spec:
             description: 'This alert is sent to no one. It inhibits the alerts that would report the same incident again.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdiagnosed{{ end }}'
             dashboard_url: *recovery
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastProcessCrash
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="process_crash"} > 0
@@ -721,7 +721,7 @@ spec:
             summary: *cause
             description: *instruction
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastserviceoutage{{ end }}'
-            dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+            dashboard_url: '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
             incident: *id
             incident_url: *page
         - alert: HoldfastRunsAffected
@@ -743,7 +743,7 @@ spec:
             summary: *cause
             description: *instruction
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrunsaffected{{ end }}'
-            dashboard_url: *overview
+            dashboard_url: '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
             incident: *id
             incident_url: *page
         - alert: HoldfastRecoveryDown
@@ -799,7 +799,7 @@ spec:
             description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} reports that its {{ $labels.check }} thread has been stuck in one operation for more than 10 seconds. Seen without the monitor.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnodestuck{{ end }}'
             dashboard_url: *node
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastIntegrityDamaged
           expr: |
             max by (cluster, job, instance, node, part) (
@@ -816,7 +816,7 @@ spec:
             description: 'The last check of the {{ $labels.part }} of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} found damage. Seen without the monitor.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastintegritydamaged{{ end }}'
             dashboard_url: *storage
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastPeersCutOff
           expr: |
             count by (cluster, job, instance, node) (holdfast_peer_reachable == 0)
@@ -830,7 +830,7 @@ spec:
             description: 'For a minute {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has had no connection to {{ $value }} of its peers, though every coordinator answers Prometheus. Seen without the monitor.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastpeerscutoff{{ end }}'
             dashboard_url: *raft
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastFollowerLags
           expr: |
             max by (cluster, job, node) (
@@ -846,7 +846,7 @@ spec:
             description: 'For 2 minutes {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been more than 1,000 entries behind the leader; it is {{ $value }} now. Seen without the monitor.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastfollowerlags{{ end }}'
             dashboard_url: *raft
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastStoreUnhealthy
           expr: |
             min by (cluster, job, instance, node) (
@@ -863,7 +863,7 @@ spec:
             description: 'For a minute the database of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has taken no writes. Tasks continue; finished tasks can''t be looked up there.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfaststoreunhealthy{{ end }}'
             dashboard_url: *storage
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastStoreLags
           expr: |
             max by (cluster, job, instance, node) (holdfast_store_lag) > 100000
@@ -875,7 +875,7 @@ spec:
             description: 'For 10 minutes the database of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been more than 100,000 entries behind what is applied. The log can''t be shortened before it has caught up.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfaststorelags{{ end }}'
             dashboard_url: *storage
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastClockOffset
           expr: |
             (
@@ -893,7 +893,7 @@ spec:
             description: '{{ if $labels.peer }}For a minute the wall clocks of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} and {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} have been {{ $value | printf "%.2f" }} s apart, more than 0.25 s. Leases and elections do not use the wall clock; timestamps, logs and tokens do.{{ else }}A host whose clock is far off rejects valid certificates, and loses contact with the cluster. The incident names the clock.{{ end }}'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastclockoffset{{ end }}'
             dashboard_url: *node
-            incident_url: *incident
+            incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''clock_offset''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -919,7 +919,7 @@ spec:
             description: 'The last backup of job {{ $labels.job }} was sent {{ $value | printf "%.0f" }} hours ago; one a day is expected.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbackuptooold{{ end }}'
             dashboard_url: &storage '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+            incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
         - alert: HoldfastBackupMissing
           expr: |
             max by (cluster, job) (holdfast_backup_last_timestamp_seconds) == 0
@@ -933,7 +933,7 @@ spec:
             description: 'The coordinators of job {{ $labels.job }} have been running for more than 26 hours and have sent no backup.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbackupmissing{{ end }}'
             dashboard_url: *storage
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastCertificateExpires
           expr: |
             (holdfast_tls_certificate_end_timestamp_seconds - time()) / 86400 < 14
@@ -945,11 +945,11 @@ spec:
             description: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} ends in {{ $value | printf "%.1f" }} days. The node loads a new one without a restart.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastcertificateexpires{{ end }}'
             dashboard_url: &node '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastCertificateExpiresNow
           expr: |
             (holdfast_tls_certificate_end_timestamp_seconds - time()) / 86400 < 3
-          for: 5m
+          for: 2m
           labels:
             severity: critical
           annotations:
@@ -957,7 +957,7 @@ spec:
             description: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} ends in {{ $value | printf "%.1f" }} days; then no client can connect to it.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastcertificateexpiresnow{{ end }}'
             dashboard_url: *node
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastRecoveryHalted
           expr: |
             max by (cluster, job, instance) (holdfast_recovery_halted or on (cluster, job) last_over_time(holdfast_recovery_halted[1h])) == 1
@@ -969,13 +969,13 @@ spec:
             description: 'Recovery daemon {{ $labels.instance }} has been unable to write its audit or to finish a round for a minute.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoveryhalted{{ end }}'
             dashboard_url: &recovery '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastWouldNotStart
           expr: |
             max by (cluster, node) (holdfast_monitor_start_blocked) == 1
               or
             max by (cluster, job, instance) (holdfast_recovery_start_blocked) == 1
-          for: 5m
+          for: 10m
           labels:
             severity: warning
           annotations:
@@ -983,7 +983,7 @@ spec:
             description: 'It keeps running with its old settings, but its config or a file that it needs is broken. Fix that before it restarts.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwouldnotstart{{ end }}'
             dashboard_url: *recovery
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastRecoveryBrakeOn
           expr: |
             max by (cluster, job, instance) (holdfast_recovery_brake or on (cluster, job) last_over_time(holdfast_recovery_brake[1h])) == 1
@@ -997,7 +997,7 @@ spec:
             description: '{{ if $labels.node }}No recovery daemon repairs this node{{ else }}Recovery daemon {{ $labels.instance }} repairs nothing{{ end }} while it is paused. The pause may have been forgotten.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverybrakeon{{ end }}'
             dashboard_url: *recovery
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastMaintenanceForgotten
           expr: |
             max by (cluster, job) (holdfast_maintenance) == 1
@@ -1009,7 +1009,7 @@ spec:
             description: 'The cluster of job {{ $labels.job }} accepts and assigns no tasks: it has been in maintenance for 4 hours. It may have been forgotten.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmaintenanceforgotten{{ end }}'
             dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastSnapshotsFail
           expr: |
             increase(holdfast_snapshot_failures_total[30m]) > 0
@@ -1022,7 +1022,7 @@ spec:
             description: '{{ $value | printf "%.0f" }} snapshots of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} have failed within 30 minutes. Its log grows until one succeeds.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastsnapshotsfail{{ end }}'
             dashboard_url: *storage
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastMemberForgotten
           expr: |
             max by (cluster, job) (holdfast_members{state="forgotten"}) > 0
@@ -1034,7 +1034,7 @@ spec:
             description: '{{ $value }} voters of job {{ $labels.job }} neither answer nor are named in a node''s config. Each one weakens the quorum until it is removed.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmemberforgotten{{ end }}'
             dashboard_url: &raft '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: *incident
+            incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''forgotten_voter''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
         - alert: HoldfastVersionsDiffer
           expr: |
             count by (cluster, job) (count by (cluster, job, version) (holdfast_build_info and on (cluster, job, instance) holdfast_raft_term)) > 1
@@ -1046,7 +1046,7 @@ spec:
             description: '{{ $value }} versions have run in job {{ $labels.job }} for an hour. New behaviour waits until every node runs the newer one.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastversionsdiffer{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastLogLinesLost
           expr: |
             increase(holdfast_log_lines_lost_total[15m]) > 0
@@ -1059,11 +1059,11 @@ spec:
             description: '{{ $value | printf "%.0f" }} lines of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} were lost within 15 minutes: its log can''t be written, or not fast enough.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastloglineslost{{ end }}'
             dashboard_url: *node
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastNodeLabelOverwritten
           expr: |
             count by (cluster, job) (holdfast_raft_term{exported_node!=""} or holdfast_monitor_anomalies{exported_node!=""})
-          for: 5m
+          for: 10m
           labels:
             severity: warning
           annotations:
@@ -1071,7 +1071,7 @@ spec:
             description: 'Alerts name the wrong node, and two failures may become one alert. Set honor_labels: true in that job.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnodelabeloverwritten{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastExportFails
           expr: |
             sum by (cluster, job, instance, node, signal) (increase(holdfast_otlp_items_total{outcome=~"failed|dropped"}[5m])) > 0
@@ -1083,7 +1083,7 @@ spec:
             description: '{{ $value | printf "%.0f" }} items ({{ $labels.signal }}) of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} did not reach the OpenTelemetry collector in the last 5 minutes, and it has been so for 10 minutes. They are lost; the cluster itself is not affected.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastexportfails{{ end }}'
             dashboard_url: *node
-            incident_url: *incident
+            incident_url: *incidents
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -1094,11 +1094,22 @@ spec:
     - name: holdfast-resources
       interval: 15s
       rules:
+        - record: node:holdfast_slowness_ended
+          expr: |
+            group by (cluster, node) (max_over_time(incident:holdfast_open{kind=~"slow_follower|deadlock"}[6m]) > 0)
+              and on (cluster)
+            cluster:holdfast_monitors_watching
+              unless on (cluster, node)
+            incident:holdfast_open > 0
+              unless on (cluster, node)
+            histogram_quantile(0.99, sum by (cluster, node, le) (rate(holdfast_log_sync_duration_seconds_bucket[90s]))) > 0.5
         - alert: HoldfastLogSyncSlow
           expr: |
             histogram_quantile(0.99,
               sum by (cluster, job, instance, node, le) (rate(holdfast_log_sync_duration_seconds_bucket[5m]))
             ) > 0.5
+              unless on (cluster, node)
+            node:holdfast_slowness_ended
           for: 10m
           labels:
             severity: warning
@@ -1107,12 +1118,14 @@ spec:
             description: 'The 99th percentile of log syncs of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been above 0.5 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Every write waits for a sync on a majority.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastlogsyncslow{{ end }}'
             dashboard_url: &storage '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+            incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
         - alert: HoldfastLogSyncVerySlow
           expr: |
             histogram_quantile(0.99,
               sum by (cluster, job, instance, node, le) (rate(holdfast_log_sync_duration_seconds_bucket[5m]))
             ) > 1
+              unless on (cluster, node)
+            node:holdfast_slowness_ended
           for: 10m
           labels:
             severity: critical
@@ -1121,21 +1134,21 @@ spec:
             description: 'The 99th percentile of log syncs of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been above 1 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Every write waits for a sync on a majority.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastlogsyncveryslow{{ end }}'
             dashboard_url: *storage
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastPeerRttHigh
           expr: |
-            min_over_time(holdfast_peer_rtt_seconds[5m]) > 0.15
+            min_over_time(holdfast_peer_rtt_seconds[2m]) > 0.15
               unless on (cluster)
             incident:holdfast_recent{kind=~"deadlock|slow_follower"}
-          for: 5m
+          for: 10m
           labels:
             severity: warning
           annotations:
             summary: 'The round trip from {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} to {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} is long.'
-            description: 'The round trip between {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} and {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} has not been below {{ $value | printf "%.2f" }} s for 5 minutes. Election time-outs must be ten times that.'
+            description: 'The round trip between {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} and {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} has been above 0.15 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Election time-outs must be ten times that.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastpeerrtthigh{{ end }}'
             dashboard_url: &raft '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastDiskFillsUp
           expr: |
             predict_linear(holdfast_disk_free_bytes[1h], 4 * 3600) < 0
@@ -1155,7 +1168,7 @@ spec:
             description: 'At the rate of the last hour, the disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} will be full within 4 hours. Below the limit on free space the node refuses writes.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdiskfillsup{{ end }}'
             dashboard_url: *storage
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastDiskNearlyFull
           expr: |
             100 * last_over_time(holdfast_disk_free_bytes[1h])
@@ -1170,7 +1183,7 @@ spec:
             )
               unless on (cluster, node)
             max by (cluster, node) (holdfast_monitor_anomalies{kind="resource_exhaustion"}) > 0
-          for: 5m
+          for: 10m
           labels:
             severity: warning
           annotations:
@@ -1178,7 +1191,7 @@ spec:
             description: '{{ $value | printf "%.1f" }} % of the disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} are free, less than 15 %.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdisknearlyfull{{ end }}'
             dashboard_url: *storage
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastDiskAtFloor
           expr: |
             max by (cluster, job, instance, node) (
@@ -1195,7 +1208,7 @@ spec:
             description: 'The disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has less free space than disk_floor_percent or disk_reserve_mb requires. The node takes no writes until there is room.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdiskatfloor{{ end }}'
             dashboard_url: *storage
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastMemoryHigh
           expr: |
             100 * process_resident_memory_bytes / holdfast_memory_limit_bytes > 90
@@ -1209,7 +1222,7 @@ spec:
             description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} uses {{ $value | printf "%.0f" }} % of max_memory_mb. At the limit it refuses new tasks.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmemoryhigh{{ end }}'
             dashboard_url: &node '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastDescriptorsHigh
           expr: |
             100 * process_open_fds / process_max_fds > 80
@@ -1225,7 +1238,7 @@ spec:
             description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has {{ $value | printf "%.0f" }} % of its file descriptors open.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdescriptorshigh{{ end }}'
             dashboard_url: *node
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastConnectionsRefused
           expr: |
             increase(holdfast_http_connections_refused_total[10m]) > 0
@@ -1238,7 +1251,7 @@ spec:
             description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has refused {{ $value | printf "%.0f" }} connections beyond its connection limit within 10 minutes.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastconnectionsrefused{{ end }}'
             dashboard_url: *node
-            incident_url: *incident
+            incident_url: *incidents
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -1392,7 +1405,7 @@ spec:
             description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} fail with a server error; the objective allows 0.1 %. At this pace the month''s budget is gone within days.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwriteerrorsburnfast{{ end }}'
             dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+            incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
         - alert: HoldfastWriteLatencyBurnFast
           expr: |
             (
@@ -1416,7 +1429,7 @@ spec:
             description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} take longer than 0.25 s; the objective allows 1 %. At this pace the month''s budget is gone within days.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwritelatencyburnfast{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
     - name: holdfast-slo-days
       interval: 2m
       rules:
@@ -1483,7 +1496,7 @@ spec:
             description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} fail with a server error; the objective allows 0.1 %.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwriteerrorsburnslow{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastWriteLatencyBurnSlow
           expr: |
             (
@@ -1507,7 +1520,7 @@ spec:
             description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} take longer than 0.25 s; the objective allows 1 %.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwritelatencyburnslow{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
     - name: holdfast-slo-runs
       interval: 1m
       rules:
@@ -1542,7 +1555,7 @@ spec:
             description: '{{ $value | humanizePercentage }} of the runs on job {{ $labels.job }} end without a verdict; the objective allows 1 %.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrunverdictsburn{{ end }}'
             dashboard_url: *overview
-            incident_url: *incident
+            incident_url: *incidents
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -1580,7 +1593,7 @@ spec:
             description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes, and no worker is running.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnoworkers{{ end }}'
             dashboard_url: &waiting '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
-            incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+            incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''no_workers''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
         - alert: HoldfastTasksUnplaceable
           expr: |
             max by (cluster, job, requirement) (holdfast_tasks_unplaceable)
@@ -1594,7 +1607,7 @@ spec:
             description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes for a worker with {{ $labels.requirement | reReplaceAll "[]@<]|:/" "$0 " }}. No running worker has that: they wait until one comes.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttasksunplaceable{{ end }}'
             dashboard_url: *waiting
-            incident_url: *incident
+            incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''unplaceable_tasks''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
         - alert: HoldfastBacklogGrows
           expr: |
             (
@@ -1612,7 +1625,7 @@ spec:
             description: '{{ $value }} tasks of job {{ $labels.job }} wait for a free slot, and for 4 minutes their number has grown. Every worker that could take them is busy: start more workers, or find out what holds them up.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbackloggrows{{ end }}'
             dashboard_url: *waiting
-            incident_url: *incident
+            incident_url: &incidents '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ end }}'
         - alert: HoldfastTasksStartLate
           expr: |
             cluster_job:holdfast_task_starts_late:ratio_rate1h > 0.05
@@ -1626,7 +1639,7 @@ spec:
             description: '{{ $value | humanizePercentage }} of the tasks that job {{ $labels.job }} started within the last hour had waited for more than 2 minutes; the objective allows 5 %. More slots would shorten the runs.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttasksstartlate{{ end }}'
             dashboard_url: *waiting
-            incident_url: *incident
+            incident_url: *incidents
         - alert: HoldfastWorkerFails
           expr: |
             max by (cluster, job, worker) (holdfast_workers_failing) > 0
@@ -1638,7 +1651,7 @@ spec:
             description: '{{ $value }} tasks have failed on worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }}, while other workers passed tasks like them. `holdfast workers list` says whether it is held. Look at its host: a variable, a service or a package differs from the other hosts.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastworkerfails{{ end }}'
             dashboard_url: *waiting
-            incident_url: *incident
+            incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''bad_worker''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
         - alert: HoldfastWorkerHeld
           expr: |
             max by (cluster, job, worker) (holdfast_workers_held) > 0
@@ -1650,7 +1663,7 @@ spec:
             description: 'A program, a directory or disk space is missing on the host of worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }}. It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastworkerheld{{ end }}'
             dashboard_url: *waiting
-            incident_url: *incident
+            incident_url: '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "holdfast_monitor_open_incident{cluster=%q, cause=''worker_held''}" $labels.cluster | query | sortByLabel "id" }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
         - record: project:holdfast_red
           expr: |
             group by (cluster, job, project, id, summary, evidence, instruction) (holdfast_monitor_red_project)

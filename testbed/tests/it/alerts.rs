@@ -172,3 +172,14 @@ fn the_service_monitor_finds_a_port_of_every_program() {
         assert!(service.contains(&format!("      name: {port}")), "{service}");
     }
 }
+
+/// A restarted Prometheus restores a firing alert only if its `for` is at least ten minutes. Any other must fire again before
+/// Alertmanager resolves it, which may be after three.
+#[test]
+fn a_restart_of_prometheus_resolves_no_alert() {
+    for (name, keys) in alerts() {
+        let Some(wait) = keys.get("for") else { continue };
+        let wait: jiff::SignedDuration = wait.parse().unwrap();
+        assert!(!(180..600).contains(&wait.as_secs()), "{name} waits for {wait:#}");
+    }
+}
