@@ -7,7 +7,7 @@
 # exactly one part. Every pattern contains `slow::`, which keeps the quick tests out.
 slow_parts=(
     "pager pager::slow::"
-    "alerts drills::slow:: incidents::slow:: observability::slow:: slo::slow::"
+    "alerts drills::slow:: incidents::slow:: observability::slow:: slo::slow:: stacks::slow::"
     "repairs availability::slow:: damage::slow:: disk::slow:: work::slow:: repairs::slow:: unseen::slow::"
     "runs differential::slow:: sessions::slow:: suites::slow:: traces::slow:: tail_sampling::slow::"
     "deployments compose::slow:: package::slow:: systemd::slow:: slow::first_apply:: slow::first_run::"

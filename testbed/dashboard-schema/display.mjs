@@ -40,7 +40,8 @@ async function open(address) {
   const shown = [];
   for (const panel of board.panels.flatMap((panel) => (panel.type === "row" ? panel.panels : [panel]))) {
     const frames = (await Promise.all(panel.targets.map(ask))).flat();
-    shown.push({ url: address, title: panel.title, kind: panel.type, lines: await display(panel, frames, variables) });
+    const lines = await display(panel, frames, variables);
+    shown.push({ url: address, title: panel.title, kind: panel.type, unit: panel.fieldConfig.defaults.unit, lines });
   }
   for (const annotation of board.annotations.list) {
     const lines = (await ask(annotation.target)).map(({ fields: [, { labels }] }) => {

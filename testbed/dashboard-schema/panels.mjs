@@ -55,7 +55,8 @@ function chart({ type, options }, data, _context, range) {
 
 function cell(name, value, isColored, links = []) {
   const color = isColored ? hue(value.color) : "plain";
-  return { name, text: grafana.formattedValueToString(value), color, links: links.map((link) => link.href) };
+  const number = Number.isFinite(value.numeric) ? value.numeric : null;
+  return { name, text: grafana.formattedValueToString(value), number, color, links: links.map((link) => link.href) };
 }
 
 /** The word that a person would use for the colour. */

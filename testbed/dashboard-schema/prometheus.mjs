@@ -11,11 +11,11 @@ export class Prometheus {
     this.range = range;
   }
 
-  /** Sets the data source's `timeInterval` to the scrape interval, as its owner should. */
+  /** Sets the data source's `timeInterval` to the shortest scrape interval. Other jobs may have a longer one. */
   async connect() {
     const { activeTargets } = await this.#get("targets", { state: "active" });
     const intervals = activeTargets.map(({ scrapeInterval }) => grafana.rangeUtil.intervalToSeconds(scrapeInterval));
-    this.scrapeSeconds = Math.max(1, ...intervals);
+    this.scrapeSeconds = intervals.length ? Math.min(...intervals) : 1;
     return this;
   }
 

@@ -32,6 +32,15 @@ pub struct FullProduct {
 impl FullProduct {
     /// Runs `testbed up` with these further arguments and waits until it stays.
     pub async fn start(nodes: usize, more: &[&str]) -> Result<FullProduct, Error> {
+        FullProduct::start_with(nodes, more, &[]).await
+    }
+
+    /// Like [`FullProduct::start`], with further variables for all programs.
+    pub async fn start_with(
+        nodes: usize,
+        more: &[&str],
+        environment: &[(String, String)],
+    ) -> Result<FullProduct, Error> {
         let folder = tempfile::Builder::new()
             .prefix("holdfast-")
             .tempdir()
@@ -47,8 +56,14 @@ impl FullProduct {
         arguments.extend(more.iter().map(|argument| (*argument).to_owned()));
         let log = folder.path().join("up.log");
         let program = Binaries::find()?.path("testbed")?;
-        let up =
-            ChildProcess::spawn("testbed up", &program, &arguments, &log, Lifetime::TerminatedWithParent)?;
+        let up = ChildProcess::spawn_with(
+            "testbed up",
+            &program,
+            &arguments,
+            environment,
+            &log,
+            Lifetime::TerminatedWithParent,
+        )?;
         let mut whole = FullProduct { folder, layout, up, _ports: ports };
         whole.wait_until_it_stays(&log).await?;
         Ok(whole)

@@ -12,6 +12,9 @@ pub struct Panel {
     pub title: String,
     /// `stat`, `table`, `timeseries`, `state-timeline` or `annotation`.
     pub kind: String,
+    /// Grafana's name for the unit of its values, such as `s`.
+    #[serde(default)]
+    pub unit: String,
     /// The values of a stat, the rows of a table, or the series of a chart at its right edge.
     pub lines: Vec<Vec<Cell>>,
 }
@@ -21,6 +24,8 @@ pub struct Cell {
     /// The name of its column or series.
     pub name: String,
     pub text: String,
+    /// The value behind the text, if it is a number.
+    pub number: Option<f64>,
     /// `green`, `orange`, `red`, `blue` or `plain`.
     pub color: String,
     pub links: Vec<String>,

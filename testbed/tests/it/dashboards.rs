@@ -29,6 +29,7 @@ fn every_dashboard_keeps_to_the_conventions() {
             "{name}"
         );
         assert!(uids.insert(board["uid"].as_str().unwrap().to_owned()), "{name}: its uid is another's");
+        assert!(board["title"].as_str().unwrap().ends_with('?'), "{name}: its title asks no question");
         assert_eq!(board["tags"][0], "holdfast", "{name}");
         let variables: Vec<_> =
             board["templating"]["list"].as_array().unwrap().iter().map(|v| v["name"].clone()).collect();
@@ -64,17 +65,15 @@ fn shows_the_present(place: &str, panel: &Value) {
     assert!(!panel["options"]["legend"].to_string().contains("last"), "{place}: its legend has a last value");
 }
 
-/// Every selector has the matchers, every rate Grafana's interval.
+/// Every selector has the matchers. Every rate has Grafana's interval, and a fallback for when that holds only one sample.
 fn query_is_well_made(place: &str, query: &str) {
     for (name, matchers) in dashboards::selectors(query) {
         let has = |variable: &str| matchers.contains(&format!("{variable}=~\"${variable}\""));
         assert!(has("cluster"), "{place}: {name} is not filtered by cluster");
         assert!(has("job") || name.starts_with("cluster:"), "{place}: {name} is not filtered by job");
     }
-    for rate in query.split("rate(").skip(1) {
-        let range = rate.split(['[', ']']).nth(1);
-        assert_eq!(range, Some("$__rate_interval"), "{place}: {query}");
-    }
+    let rates = query.matches("rate(").count() - query.matches("irate(").count();
+    assert_eq!(query.matches("[$__rate_interval]) or irate(").count(), rates, "{place}: {query}");
 }
 
 fn no_overlap(name: &str, places: &[(Value, String)]) {

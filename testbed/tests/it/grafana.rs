@@ -1,5 +1,8 @@
 //! What Grafana displays while a real cluster goes through six states.
 
+mod otlp_bridge;
+mod stacks;
+
 use crate::observability::tools_are_here;
 use rustix::process::Signal;
 use std::path::Path;
@@ -92,12 +95,12 @@ fn expected(state: State, board: &str, title: &str) -> Vec<&'static str> {
 /// The part of the overview that says what is wrong.
 fn summary(state: State, title: &str) -> Vec<&'static str> {
     vec![match (title, state) {
-        ("Status", Healthy) => "holdfast: Serving (green)",
-        ("Status", MonitorDead) => "holdfast: Unknown: no monitor is reporting (orange)",
-        ("Status", NoWorkers) => "holdfast: No tests are running: * (red)",
-        ("Status", OneNodeDown) => "holdfast: Serving without a spare (orange)",
-        ("Status", NoMajority) => "holdfast: Not accepting tasks: a majority * (red)",
-        ("Status", AllDead) => "holdfast: Not accepting tasks: no node answers (red)",
+        ("Status", Healthy) => "*: Serving (green)",
+        ("Status", MonitorDead) => "*: Unknown: no monitor is reporting (orange)",
+        ("Status", NoWorkers) => "*: No tests are running: * (red)",
+        ("Status", OneNodeDown) => "*: Serving without a spare (orange)",
+        ("Status", NoMajority) => "*: Not accepting tasks: a majority * (red)",
+        ("Status", AllDead) => "*: Not accepting tasks: no node answers (red)",
         ("Next step", Healthy) => "Nothing to do.",
         ("Next step", MonitorDead) => "*start the monitor.",
         ("Next step", NoWorkers) => "*holdfast worker*",
@@ -131,6 +134,7 @@ fn fits(pattern: &str, text: &str) -> bool {
 
 /// Whether a chart may have a value at its right edge in this series, and whether that may be green.
 fn chart_may_show(state: State, board: &str, panel: &Panel, series: &str) -> (bool, bool) {
+    let series = series.split_once(' ').map_or(series, |(_cluster, rest)| rest);
     let is_of_watchers = board == "recovery" || panel.title == "Service state";
     let dead: &[&str] = match state {
         Healthy | MonitorDead | NoWorkers => &[],
@@ -139,12 +143,9 @@ fn chart_may_show(state: State, board: &str, panel: &Panel, series: &str) -> (bo
         AllDead => &["node-"],
     };
     let has_source = match panel.title.as_str() {
-        "Service state" | "Findings by kind and node" | "Nodes as the monitor knows them" | "Rounds lost" => {
-            state != MonitorDead
-        }
-        "Submissions that fail" | "Submissions that are slow" | "Budget left" => true,
+        "Service state" | "Findings by kind and node" => state != MonitorDead,
         // These look back for an hour or more.
-        "Runs without a verdict" | "Runs in the last hour" => true,
+        "Budget left" | "Runs in the last hour" => true,
         _ if is_of_watchers => true,
         _ if board == "node" => dead.is_empty(),
         _ => state != AllDead && !dead.iter().any(|node| series.starts_with(node)),
@@ -275,13 +276,16 @@ async fn links_lead_on(cluster: &ObservedCluster, panels: &[Panel]) {
     assert!(column("Logs").is_none(), "there is no data source for logs");
 }
 
-#[test]
-fn no_panel_is_false_in_any_state_and_none_is_green_for_lack_of_data() {
+fn can_display() -> bool {
     if !grafana::is_installed() {
         testbed::skip::outside_ci("npm packages are missing: run `npm ci` in testbed/dashboard-schema");
-        return;
     }
-    if !tools_are_here() {
+    grafana::is_installed() && tools_are_here()
+}
+
+#[test]
+fn no_panel_is_false_in_any_state_and_none_is_green_for_lack_of_data() {
+    if !can_display() {
         return;
     }
     runtime().block_on(async {

@@ -188,7 +188,7 @@ const OF_THE_MACHINE: [&str; 6] = [
     "HoldfastWriteLatency",
 ];
 
-fn concerns_the_cluster(alert: &str) -> bool {
+pub fn concerns_the_cluster(alert: &str) -> bool {
     !["HoldfastWatchdog", "HoldfastWakeUp", "HoldfastDiagnosed"].contains(&alert)
         && !OF_THE_MACHINE.iter().any(|begin| alert.starts_with(begin))
 }
