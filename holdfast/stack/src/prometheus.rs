@@ -21,9 +21,6 @@ pub struct Series {
     pub value: f64,
 }
 
-/// The labels of a series, and its samples as pairs of Unix seconds and value.
-pub type RangeSeries = (BTreeMap<String, String>, Vec<(f64, String)>);
-
 /// An alert that is pending or firing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alert {
@@ -125,25 +122,6 @@ impl Prometheus {
             value: text(&series["value"][1]).parse().unwrap_or(f64::NAN),
         });
         Ok(series.collect())
-    }
-
-    /// Evaluates a query every `step_s` seconds between `from` and `to`, which are Unix seconds.
-    pub async fn range(
-        &self,
-        expression: &str,
-        from: f64,
-        to: f64,
-        step_s: f64,
-    ) -> Result<Vec<RangeSeries>, String> {
-        let [from, to, step] = [from, to, step_s].map(|seconds| seconds.to_string());
-        let parameters =
-            [("query", expression), ("start", from.as_str()), ("end", to.as_str()), ("step", step.as_str())];
-        let data = self.api("query_range", &parameters).await?;
-        let values = |series: &Value| -> Vec<(f64, String)> {
-            let pairs = list(&series["values"]);
-            pairs.map(|pair| (pair[0].as_f64().unwrap_or_default(), text(&pair[1]).to_owned())).collect()
-        };
-        Ok(list(&data["result"]).map(|series| (string_map(&series["metric"]), values(series))).collect())
     }
 }
 

@@ -2,7 +2,6 @@
 //! hears: how many pages, how soon, for whom, and when it says that it is over.
 
 use crate::incidents::pager::{Page, Pager};
-use crate::incidents::recording::Recording;
 use crate::incidents::scene::Scene;
 use crate::incidents::{ALL, Incident};
 use crate::{Error, observability, wait};
@@ -10,7 +9,6 @@ use clap::Args;
 use comfy_table::{Table, presets};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// How long each incident lasts.
@@ -27,9 +25,6 @@ pub struct Arguments {
     /// Only these incidents
     #[arg(long, value_delimiter = ',', value_name = "NAME,…")]
     pub only: Vec<String>,
-    /// Folder for what Prometheus saw of each, for the tests
-    #[arg(long, value_name = "FOLDER")]
-    pub record: Option<PathBuf>,
 }
 
 /// What came of one.
@@ -52,13 +47,13 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
     let mut outcomes = Vec::new();
     for incident in chosen {
         println!("{}: {}", incident.name, incident.what);
-        outcomes.push(undergo(incident, arguments.record.as_deref()).await?);
+        outcomes.push(undergo(incident).await?);
     }
     println!("\n{}", table(&outcomes));
     Ok(())
 }
 
-async fn undergo(incident: Incident, record: Option<&std::path::Path>) -> Result<Outcome, Error> {
+async fn undergo(incident: Incident) -> Result<Outcome, Error> {
     let pager = Pager::start().await?;
     let scene = Scene::prepare(incident).await?;
     let (cluster, layout) = (&scene.cluster, scene.cluster.whole.layout());
@@ -67,7 +62,7 @@ async fn undergo(incident: Incident, record: Option<&std::path::Path>) -> Result
         process.signal(Signal::HUP);
     }
     tokio::time::sleep(CALM).await;
-    let (began, began_at) = (Instant::now(), now());
+    let began = Instant::now();
     let happening = async {
         scene.happen(incident).await?;
         std::future::pending::<Result<(), Error>>().await
@@ -76,7 +71,6 @@ async fn undergo(incident: Incident, record: Option<&std::path::Path>) -> Result
         failed = happening => failed?,
         () = tokio::time::sleep(LASTS) => {}
     }
-    let ended_at = now();
     scene.end().await?;
     println!("  the cause is gone after {:.0} s", began.elapsed().as_secs_f64());
     let pages = || -> Vec<Page> {
@@ -113,19 +107,7 @@ async fn undergo(incident: Incident, record: Option<&std::path::Path>) -> Result
     let mut fired: BTreeSet<String> =
         fired.into_iter().filter_map(|mut series| series.labels.remove("alertname")).collect();
     fired.remove("HoldfastWatchdog");
-    if let Some(folder) = record {
-        let times = (began_at - CALM.as_secs_f64(), began_at, ended_at, now());
-        let taken =
-            Recording::take(&cluster.prometheus, layout, incident.what, times, &pages).await.map_err(http)?;
-        let file = folder.join(format!("{}.txt", incident.name));
-        std::fs::write(&file, taken.text()).map_err(Error::io(format!("write {}", file.display())))?;
-    }
     Ok(Outcome { incident, fired, pages })
-}
-
-/// Unix seconds.
-fn now() -> f64 {
-    jiff::Timestamp::now().as_millisecond() as f64 / 1_000.0
 }
 
 fn table(outcomes: &[Outcome]) -> Table {

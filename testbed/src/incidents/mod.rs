@@ -1,19 +1,15 @@
 //! What an operator hears when something happens: whole incidents against the shipped rules and routes, in a real
 //! Prometheus and Alertmanager.
 //!
-//! `chaos incidents` makes each on real processes ([`scene`]) and writes down what people were sent ([`pager`]) and what
-//! Prometheus had scraped ([`recording`]). The tests play these series again, with every duration of the rules and routes
-//! divided by the same number ([`time_scale`]), so that ten minutes take some seconds ([`replay`]).
+//! `chaos incidents` makes each on real processes ([`scene`]), and writes down what people were sent ([`pager`]). A test of
+//! the routes alone divides their durations by one number ([`time_scale`]).
 
 pub mod pager;
-pub mod recording;
-pub mod replay;
 pub mod scene;
 pub mod time_scale;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Incident {
-    /// Its name, and that of its recording.
     pub name: &'static str,
     /// What happens, as the table says it.
     pub what: &'static str,

@@ -78,7 +78,7 @@ impl Pager {
     }
 }
 
-/// A message as the table and the recordings have it.
+/// A message as the table has it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Page {
     /// Seconds after the incident began.

@@ -1,42 +1,17 @@
-//! What operators hear when something happens: recorded incidents against the shipped rules and routes, in a
-//! real Prometheus and Alertmanager. `./dev chaos incidents --record testbed/incidents` records them again on
-//! real processes. A replay lacks the daemon's own alert, so a fallback rule may notify in its place.
+//! What operators hear when something happens, by the shipped rules and routes in a real Prometheus and Alertmanager.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use testbed::incidents::pager::{Page, PagedAlert, Pager};
-use testbed::incidents::recording::Recording;
 use testbed::incidents::scene::Scene;
 use testbed::incidents::time_scale::hurried;
-use testbed::incidents::{ALL, Incident, replay};
+use testbed::incidents::{ALL, Incident};
 use testbed::layout::Layout;
 use testbed::observability::{self, Tools};
 use testbed::ports::Ports;
 use testbed::process::{ChildProcess, Lifetime};
 use testbed::{Error, wait};
-
-fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("incidents")
-}
-
-/// Those that are recorded, by name.
-fn recordings() -> Vec<(&'static str, Recording)> {
-    let read = |name: &'static str| {
-        let text = std::fs::read_to_string(folder().join(format!("{name}.txt"))).ok()?;
-        Some((name, Recording::parse(&text).unwrap_or_else(|e| panic!("{name}: {e}"))))
-    };
-    ALL.into_iter().filter_map(|incident| read(incident.name)).collect()
-}
-
-/// What was said of each alert, in order. Different alerts may be due at the same moment, so their order is ignored.
-fn said(pages: &[String]) -> Vec<&str> {
-    let mut said: Vec<_> =
-        pages.iter().map(|page| page.split_once(' ').map_or("", |(_, said)| said)).collect();
-    said.sort_by_key(|said| said.split(' ').find(|word| word.starts_with("Holdfast")));
-    said
-}
 
 /// False if Prometheus and Alertmanager are not there; with CI=true that is a failure.
 pub fn tools_are_here() -> bool {
@@ -206,33 +181,6 @@ async fn told_of_causes() -> Result<BTreeMap<String, Vec<String>>, Error> {
     Ok(told)
 }
 
-/// Plays them at `speed` times real time: operators must hear what each file says. With UPDATE set, the files
-/// are rewritten.
-fn play(chosen: impl Fn(&str) -> bool, speed: u64) {
-    if !tools_are_here() {
-        return;
-    }
-    let recordings: Vec<_> = recordings().into_iter().filter(|(name, _)| chosen(name)).collect();
-    assert!(!recordings.is_empty(), "nothing is recorded in {}", folder().display());
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
-    let heard = runtime.block_on(replay::play(recordings.clone(), speed)).unwrap();
-    let mut wrong = String::new();
-    for (name, recording) in recordings {
-        let pages: Vec<String> = heard[name].iter().map(ToString::to_string).collect();
-        println!("{name}: {}\n  {}", recording.what, pages.join("\n  "));
-        if said(&pages) == said(&recording.pages) {
-            continue;
-        }
-        if std::env::var_os("UPDATE").is_some() {
-            std::fs::write(folder().join(format!("{name}.txt")), Recording { pages, ..recording }.text())
-                .unwrap();
-        } else {
-            wrong += &format!("{name}: people heard {pages:#?}, not {:#?}\n", recording.pages);
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong}");
-}
-
 /// Runs an incident on real processes at the shipped pace. Only Alertmanager and `--interval 30` wake the daemon.
 struct Drill {
     scene: Scene,
@@ -342,13 +290,11 @@ mod slow {
         assert!(text.contains("max_memory_mb") && text.contains("holdfast repair retry"), "{text}");
     }
 
-    #[test]
-    fn a_label_that_no_worker_has_is_one_page_that_names_it() {
-        play(|name| name == "missing-label", 40);
-    }
-
-    #[test]
-    fn one_cause_is_one_page_and_over_when_it_is_over() {
-        play(|_| true, 20);
+    #[tokio::test]
+    async fn a_label_that_no_worker_has_is_one_page_that_names_it() {
+        let Some(drill) = Drill::prepare("missing-label").await else { return };
+        let sent = drill.notifications().await;
+        assert_eq!(sent.len(), 1, "{sent:?}");
+        assert!(sent[0].text("summary").contains("gpu"), "{sent:?}");
     }
 }
