@@ -24,7 +24,8 @@ const boards = readdirSync(flags.dashboards)
 const nowMs = Date.now();
 
 function timeRange(board, url) {
-  const to = Number(url.searchParams.get("to") ?? nowMs) / 1000;
+  const end = url.searchParams.get("to") ?? "now";
+  const to = (end === "now" ? nowMs : Number(end)) / 1000;
   const length = grafana.rangeUtil.intervalToSeconds(board.time.from.replace("now-", ""));
   return { from: url.searchParams.has("from") ? Number(url.searchParams.get("from")) / 1000 : to - length, to };
 }

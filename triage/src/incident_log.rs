@@ -1,4 +1,5 @@
-//! Logs one line when an incident opens, escalates or ends. Each line has the incident's id as its field `incident`.
+//! Logs one line when an incident opens, escalates or ends. Each line has the incident's id as its field `incident`, and a
+//! span, so that a search of the traces finds an incident without a repair too.
 
 use crate::fault::finding::Severity;
 use otlp::context::IncidentScope;
@@ -29,6 +30,18 @@ enum Milestone {
     Ended,
 }
 
+impl Milestone {
+    fn as_str(self) -> &'static str {
+        match self {
+            Milestone::Opened => "opened",
+            Milestone::Renamed => "has a new id",
+            Milestone::Reopened => "reopened",
+            Milestone::Escalated => "escalated",
+            Milestone::Ended => "ended",
+        }
+    }
+}
+
 /// What has been logged of an incident.
 #[derive(Debug, Clone, Copy)]
 struct Logged {
@@ -52,7 +65,12 @@ impl IncidentLog {
     /// Logs what has changed since the last round. An incident that is not among these is forgotten.
     pub fn update<'a>(&mut self, incidents: impl IntoIterator<Item = Standing<'a>>) {
         for (milestone, incident) in self.advance(incidents) {
-            IncidentScope::new(incident.id, None).call(|| write_line(milestone, incident));
+            let span = otlp::Export::installed().tracer().begin_rare("incident").map(|span| {
+                span.with("holdfast.incident.id", incident.id.to_owned())
+                    .with("holdfast.incident.title", incident.title.to_owned())
+                    .with("holdfast.incident.step", milestone.as_str())
+            });
+            IncidentScope::new(incident.id, span.as_ref()).call(|| write_line(milestone, incident));
         }
     }
 
@@ -103,19 +121,13 @@ impl IncidentLog {
 }
 
 fn write_line(milestone: Milestone, incident: Standing<'_>) {
-    let what = match milestone {
-        Milestone::Opened => "opened",
-        Milestone::Renamed => "has a new id",
-        Milestone::Reopened => "reopened",
-        Milestone::Escalated => "escalated",
-        Milestone::Ended => "ended",
-    };
     tracing::info!(
         kind = incident.kind,
         nodes = incident.nodes.join(","),
         severity = incident.severity.as_str(),
         alerts = incident.alerts,
-        "incident {what}: {}",
+        "incident {}: {}",
+        milestone.as_str(),
         incident.title
     );
 }

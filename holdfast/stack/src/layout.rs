@@ -199,6 +199,7 @@ impl Layout {
         coordinator: &Path,
         token_file: Option<&Path>,
     ) -> GeneratedFile {
+        let export_variables = export_variables();
         let nodes: Vec<_> = self
             .node_places()
             .into_iter()
@@ -210,6 +211,9 @@ impl Layout {
                     "command": [coordinator, "--config", node.config],
                     "log_file": node.log_file,
                 });
+                if !export_variables.is_empty() {
+                    entry["actuator"]["env"] = json!(export_variables);
+                }
                 entry
             })
             .collect();
@@ -227,6 +231,14 @@ impl Layout {
         }
         GeneratedFile::json(self.recovery_config(), &config)
     }
+}
+
+/// OpenTelemetry's variables, which the nodes inherit at the start and must have again after a repair. Headers are left out,
+/// because they may be secret.
+fn export_variables() -> std::collections::BTreeMap<String, String> {
+    let all = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    all.filter(|(name, _)| name.starts_with("OTEL_") && !name.ends_with("_HEADERS")).collect()
 }
 
 #[cfg(test)]

@@ -138,7 +138,17 @@ async fn connect_tls(connector: TlsConnector, uri: Uri) -> io::Result<TokioIo<Tl
 
     let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await?;
     stream.set_nodelay(true)?;
-    Ok(TokioIo::new(connector.connect(name, stream).await?))
+    connector.connect(name, stream).await.map(TokioIo::new).map_err(explain_lack_of_tls)
+}
+
+/// The usual advice is to leave out `https://`, but for gRPC an address without a scheme means TLS too.
+fn explain_lack_of_tls(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidMessage(_)) => {
+            io::Error::other("it does not speak TLS; give its address as http://host:port")
+        }
+        _ => error,
+    }
 }
 
 /// The HTTP response that makes the SDK treat a status as OTLP's specification asks: 503 is retried, and 400 is not.

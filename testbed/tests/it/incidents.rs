@@ -295,6 +295,6 @@ mod slow {
         let Some(drill) = Drill::prepare("missing-label").await else { return };
         let sent = drill.notifications().await;
         assert_eq!(sent.len(), 1, "{sent:?}");
-        assert!(sent[0].text("summary").contains("gpu"), "{sent:?}");
+        assert!(sent[0].text("description").contains("gpu=a100"), "{sent:?}");
     }
 }

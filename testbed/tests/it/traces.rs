@@ -555,6 +555,8 @@ async fn a_repair_is_one_trace(traced: &Traced) {
         let is_of_repair =
             |line: &Value| line["trace_id"] == trace && line["attributes"]["incident"] == incident;
         seen.list("logs").iter().find(|line| is_of_repair(line)).ok_or("no line in the repair's trace")?;
+        let is_its_step = |span: &&Value| span["attributes"]["holdfast.incident.id"] == incident;
+        named("incident").find(is_its_step).ok_or("no span of the incident itself")?;
         Ok((trace, incident))
     };
     let (trace, incident) = traced.collector.until(&traced.http, "the trace of a repair", look).await;
