@@ -421,23 +421,23 @@ tests:
     interval: 15s
     input_series:
       - series: 'holdfast_health_check{cluster="c1", job="coordinator", instance="a:9090", node="node-1", check="disk", state="failing"}'
-        values: '1x28 stale'
+        values: '1x48 stale'
       - series: 'holdfast_health_check{cluster="c1", job="coordinator", instance="z:9090", node="node-1", check="disk", state="failing"}'
-        values: '_x32 0x20'
+        values: '_x52 0x20'
       - series: 'holdfast_disk_free_bytes{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
-        values: '1x28 stale'
+        values: '1x48 stale'
       - series: 'holdfast_disk_free_bytes{cluster="c1", job="coordinator", instance="z:9090", node="node-1"}'
-        values: '_x32 90x20'
+        values: '_x52 90x20'
       - series: 'holdfast_disk_size_bytes{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
-        values: '100x28 stale'
+        values: '100x48 stale'
       - series: 'holdfast_disk_size_bytes{cluster="c1", job="coordinator", instance="z:9090", node="node-1"}'
-        values: '_x32 100x20'
+        values: '_x52 100x20'
     promql_expr_test:
-      - eval_time: 7m30s
+      - eval_time: 12m30s
         expr: 'count by (alertname) (ALERTS{alertname=~"Holdfast(DiskAtFloor|DiskNearlyFull)", alertstate="firing"})'
         exp_samples:
           - {labels: '{alertname="HoldfastDiskAtFloor"}', value: 1}
           - {labels: '{alertname="HoldfastDiskNearlyFull"}', value: 1}
-      - eval_time: 9m
+      - eval_time: 14m
         expr: 'count by (alertname) (ALERTS{alertname=~"Holdfast(DiskAtFloor|DiskNearlyFull)", alertstate="firing"})'
         exp_samples: []

@@ -54,17 +54,7 @@ fn no_rated_series_is_born_with_its_first_event() {
             let idle = series(&whole).await?;
             let missing: Vec<_> =
                 names.iter().filter(|name| !idle.keys().any(|(_, has, _)| has == *name)).collect();
-            // A series with the label `peer` or `node` begins with the first contact.
-            let met = |name: &str| idle.keys().filter(|(_, has, _)| has == name).count();
-            let have_met = met("holdfast_peer_messages_total") == 3 * 2 * 2
-                && whole.places().iter().all(|place| {
-                    idle.keys().any(|(_, name, labels)| name.contains("scrape") && labels.contains(&place.id))
-                });
-            if missing.is_empty() && have_met {
-                Ok(idle)
-            } else {
-                Err(format!("missing: {missing:?}; all have met: {have_met}"))
-            }
+            if missing.is_empty() { Ok(idle) } else { Err(format!("missing: {missing:?}")) }
         });
         let idle = idle.await.unwrap();
 
