@@ -1,8 +1,7 @@
 //! PURE. The same rules, routes and scrape config in a world where everything happens faster.
 //!
 //! Every duration that they name is divided by the speed: how long an alert waits, how far a query looks back, how long
-//! a group gathers. Figures stay, since the series that are played say what was measured then. So a rule fires at the same
-//! place of an incident, only sooner by the clock.
+//! a group gathers. Other figures stay.
 
 /// Milliseconds of each unit.
 const UNITS: [(&str, u64); 6] =
