@@ -34,7 +34,7 @@ use api::change::Change;
 use api::cluster::LogLine;
 use api::divergence::Divergence;
 use availability::ServiceSpan;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ use triage::ledger::{Subject, new_id};
 use triage::{Cause, ClusterView, FaultKind, Finding, Severity};
 
 /// How much time before and after an incident is shown with it.
-pub const MARGIN: SignedDuration = SignedDuration::from_secs(15);
+pub use triage::ledger::past::MARGIN;
 
 /// The names that the log lines of the recovery daemon and of the monitor have instead of a node's name.
 pub const DAEMON_LOG: &str = "recovery daemon";

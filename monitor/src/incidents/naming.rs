@@ -14,7 +14,8 @@ use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use triage::fault::cause::Place;
 use triage::fault::family::Family;
-use triage::ledger::OBSERVER_LAG;
+use triage::ledger::LastSeen;
+use triage::ledger::past::Recorded;
 use triage::{Cause, ClusterView, FaultKind, Finding, Incident};
 
 /// Ends the title of an incident that a drill caused.
@@ -227,7 +228,7 @@ impl TrackedIncident {
         self.is_milder_form(recorded_cause, finding)
             || self.is_stage_of_recovery(recorded_cause, finding.cause)
             || self.lists_only_remaining_nodes(recorded_cause, finding)
-            || self.is_host_back(finding)
+            || self.recorded().has_host_back(finding)
             || is_bare_outage_of(recorded_cause, finding.cause)
     }
 
@@ -269,31 +270,23 @@ impl TrackedIncident {
         are_nodes_certain && finding.nodes.len() < self.record.nodes.len()
     }
 
-    /// Whether the finding only says that an unreachable host of this record is back, and has yet to start its node.
-    pub(super) fn is_host_back(&self, finding: &Finding) -> bool {
-        let has_just_returned = |node: &String| {
-            self.naming
-                .unreached_at
-                .get(node)
-                .is_some_and(|at| finding.since.duration_since(*at).abs() <= MARGIN)
-        };
-        // The crash must be newer than the record. Otherwise the crash is why the node seemed unreachable: a container
-        // that has ended does not even refuse connections.
-        self.record.cause == Some(Cause::Unreachable)
-            && finding.cause == Cause::Crashed
-            && finding.since > self.record.started_at + OBSERVER_LAG
-            && finding.nodes.iter().all(has_just_returned)
-    }
-
-    /// Whether this record's hang was really a slow start after a crash. The monitor saw only that the node did not
-    /// answer, but a daemon's `finding` shows that the node had crashed at about the time when the record began.
-    pub(super) fn was_slow_start(&self, finding: &Finding) -> bool {
+    /// The incident as the ledger's rules for past faults need it.
+    pub(super) fn recorded(&self) -> Recorded<'_> {
         let record = &self.record;
-        record.cause == Some(Cause::Hung)
-            && !self.naming.daemon_has_acted
-            && finding.cause == Cause::Crashed
-            && record.nodes == finding.nodes
-            && (record.started_at - MARGIN..=record.detected_at).contains(&finding.since)
+        let last = LastSeen {
+            subject: record.subject(),
+            at: self.seen_at,
+            end: self.end(),
+            has_stopped_service: !record.impact.outages.is_empty(),
+            has_fired: !record.escalations.is_empty(),
+        };
+        Recorded {
+            last,
+            started_at: record.started_at,
+            detected_at: record.detected_at,
+            has_daemon_acted: self.naming.daemon_has_acted,
+            unreached_at: &self.naming.unreached_at,
+        }
     }
 
     /// Adds a blackout ([`super::blackout`]) to the record. `finding` has the nodes that were down and the time when the

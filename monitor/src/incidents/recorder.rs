@@ -447,7 +447,7 @@ impl Recorder {
     /// A *returning host* was unreachable and is back, but has yet to start its node. That looks like a crash of the
     /// node, but is a part of the same incident.
     pub(super) fn index_of_returning_host(&self, finding: &Finding) -> Option<usize> {
-        // `is_host_back` recognizes only hosts that the monitor saw as unreachable. If the monitor lost power too, some
+        // `has_host_back` recognizes only hosts that the monitor saw as unreachable. If the monitor lost power too, some
         // hosts may have returned before the monitor did. A crash that began after the start of such a blackout
         // belongs to any open record about unreachable hosts.
         let follows_blackout = self.blackout.as_ref().is_some_and(|blackout| {
@@ -458,7 +458,7 @@ impl Recorder {
         self.tracked.iter().rposition(|tracked| {
             let is_open_and_unreachable =
                 tracked.record.cause == Some(Cause::Unreachable) && tracked.end().is_none();
-            tracked.is_host_back(finding) || (is_crash_after_blackout && is_open_and_unreachable)
+            tracked.recorded().has_host_back(finding) || (is_crash_after_blackout && is_open_and_unreachable)
         })
     }
 

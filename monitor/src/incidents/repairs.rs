@@ -19,9 +19,8 @@ use program::capital;
 use std::collections::BTreeSet;
 use triage::evidence::daemon_api::AuditRecord;
 use triage::evidence::report::seconds_between;
-use triage::fault::family::Family;
 use triage::fault::finding::overlap;
-use triage::ledger::{End, LastSeen, REMEMBERED_SECONDS};
+use triage::ledger::{End, REMEMBERED_SECONDS};
 use triage::{Cause, ClusterView, Detail, FaultKind, Finding};
 
 /// Crashes that daemons report within this time of each other belong to one incident.
@@ -124,18 +123,7 @@ impl Recorder {
 
     /// Finds the newest record that the finding continues.
     pub(super) fn find_continued_record(&self, finding: &Finding) -> Option<usize> {
-        self.tracked.iter().rposition(|tracked| {
-            let last = LastSeen {
-                subject: tracked.record.subject(),
-                at: tracked.seen_at,
-                end: tracked.end(),
-                has_stopped_service: !tracked.record.impact.outages.is_empty(),
-                has_fired: !tracked.record.escalations.is_empty(),
-            };
-            may_describe(last.subject.cause, finding)
-                && last.takes_in(finding)
-                && tracked.record.started_at <= finding.since + MARGIN
-        })
+        self.tracked.iter().rposition(|tracked| tracked.recorded().is_continued_by(finding))
     }
 
     /// Finds the record that a daemon's finding belongs to. A crash may also belong to a record with another cause:
@@ -148,7 +136,9 @@ impl Recorder {
         if let Some(index) = self.find_continued_record(finding) {
             return Some(index);
         }
-        if let Some(index) = self.tracked.iter().rposition(|tracked| tracked.was_slow_start(finding)) {
+        if let Some(index) =
+            self.tracked.iter().rposition(|tracked| tracked.recorded().was_slow_start(finding))
+        {
             self.tracked[index].record.update_from_finding(finding);
             return Some(index);
         }
@@ -256,7 +246,7 @@ impl Recorder {
                 !end.is_repaired && is_on_its_nodes && seconds_between(end.at, at) < REMEMBERED_SECONDS
             };
             tracked.record.id == event.incident
-                && may_describe(tracked.record.subject().cause, finding)
+                && tracked.recorded().may_describe(finding)
                 && tracked.end().is_none_or(is_current)
         });
         if named.is_some() {
@@ -382,14 +372,6 @@ impl Recorder {
                 && record.ended_at.is_none_or(|end| at <= end + MARGIN)
         })
     }
-}
-
-/// Whether a record with this cause may take in a fault from the audit, whose repair would end the record. Only a fault that
-/// flaps may change its kind, within one part of the system or into a bare outage.
-fn may_describe(recorded: Cause, finding: &Finding) -> bool {
-    let found = finding.cause;
-    let is_other_form = recorded.place() == found.place() || found.family() == Family::Outage;
-    recorded.kind() == finding.kind || (recorded.may_flap() && found.may_flap() && is_other_form)
 }
 
 /// Describes the fault of an event at the time `at` as a finding.

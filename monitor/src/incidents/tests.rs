@@ -2,6 +2,7 @@ mod alerts;
 mod blackouts;
 
 use super::*;
+use jiff::SignedDuration;
 use crate::daemon::Daemon;
 use crate::history::{History, Record, Settings};
 use api::history::HistoryState::{Filling, Lost};

@@ -8,7 +8,6 @@
 
 use super::entry::{End, Entry};
 use super::key::Subject;
-use super::life::Cooling;
 use super::{Claim, Ledger};
 use crate::diagnosis::{Explained, attribution, stops_service};
 use crate::evidence::cluster_view::ClusterView;
@@ -62,36 +61,21 @@ pub struct LastSeen<'a> {
 }
 
 impl LastSeen<'_> {
-    /// Whether a fault of the past, which no round has shown, belongs to this incident. Nothing is known of its signals, so
-    /// they get the shortest cooling.
-    pub fn takes_in(self, finding: &Finding) -> bool {
-        let cooling = Cooling::default().period(self.subject.cause.may_flap());
-        let was_cooling = self.end.is_some_and(|end| !end.is_repaired && finding.since <= end.at + cooling);
-
-        if self.subject.shares_key(finding.subject()) {
-            self.was_open_for(finding) || was_cooling
-        } else {
-            let is_outage = finding.cause.family() == Family::Outage;
-            self.is_joined_by(finding, was_cooling)
-                || (was_cooling && is_outage && self.shares_outages_with(finding))
-        }
-    }
-
     /// Whether one of the two is a bare outage, and the other a flapping fault, given that the finding stops the service.
     /// The detectors confirm such a fault only now and then, and its other outages seem to have no cause.
-    fn shares_outages_with(self, finding: &Finding) -> bool {
+    pub(super) fn shares_outages_with(self, finding: &Finding) -> bool {
         let causes = [self.subject.cause, finding.cause];
         self.has_stopped_service
             && causes.iter().any(|cause| cause.family() == Family::Outage)
             && causes.iter().all(|cause| cause.may_flap())
     }
 
-    fn was_open_for(self, finding: &Finding) -> bool {
+    pub(super) fn was_open_for(self, finding: &Finding) -> bool {
         self.end.is_none_or(|end| finding.since <= end.at)
     }
 
     /// Whether a finding with new keys joins the incident.
-    fn is_joined_by(self, finding: &Finding, is_cooling: bool) -> bool {
+    pub(super) fn is_joined_by(self, finding: &Finding, is_cooling: bool) -> bool {
         let known = self.subject;
         let new = finding.subject();
 

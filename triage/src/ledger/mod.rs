@@ -4,7 +4,7 @@
 //!
 //! | Question | Module |
 //! |---|---|
-//! | Is it the same incident? | `joining`, by the keys of `key` |
+//! | Is it the same incident? | `joining`, by the keys of `key`. [`past`] applies it to faults that no round has shown. |
 //! | How severe is it, and who must act? | `grading` |
 //! | Is anybody paged now? | [`life`] |
 //! | Is it over? | `signal` |
@@ -30,6 +30,7 @@ mod ids;
 mod joining;
 mod key;
 pub mod life;
+pub mod past;
 mod remembered;
 mod signal;
 #[cfg(test)]
