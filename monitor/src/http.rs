@@ -275,14 +275,15 @@ async fn stream(
 }
 
 async fn metrics(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap) -> Response {
+    let text = match shared.metrics.text() {
+        Ok(text) => text,
+        Err(error) => return refuse(&Problem::new(ErrorCode::Internal, error.to_string())),
+    };
+
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    match shared.metrics.text().map(|text| api::label_limit::apply(uri.query(), text)) {
-        Ok(Err(why)) => refuse(&Problem::new(ErrorCode::Validation, why)),
-        Ok(Ok(text)) => {
-            let (content_type, body) = api::openmetrics::answer(accept, text);
-            ([(header::CONTENT_TYPE, content_type)], body).into_response()
-        }
-        Err(error) => refuse(&Problem::new(ErrorCode::Internal, error.to_string())),
+    match api::openmetrics::answer_scrape(accept, uri.query(), text) {
+        Ok((content_type, body)) => ([(header::CONTENT_TYPE, content_type)], body).into_response(),
+        Err(why) => refuse(&Problem::new(ErrorCode::Validation, why)),
     }
 }
 

@@ -438,14 +438,15 @@ async fn health(State(api): State<Api>) -> Response {
 }
 
 async fn metrics(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> Response {
+    let text = match api.shared.metrics.text() {
+        Ok(text) => text,
+        Err(error) => return refuse(ErrorCode::Internal, error.to_string()),
+    };
+
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    match api.shared.metrics.text().map(|text| api::label_limit::apply(uri.query(), text)) {
-        Ok(Err(why)) => refuse(ErrorCode::Validation, why),
-        Ok(Ok(text)) => {
-            let (content_type, body) = api::openmetrics::answer(accept, text);
-            ([(header::CONTENT_TYPE, content_type)], body).into_response()
-        }
-        Err(e) => refuse(ErrorCode::Internal, e.to_string()),
+    match api::openmetrics::answer_scrape(accept, uri.query(), text) {
+        Ok((content_type, body)) => ([(header::CONTENT_TYPE, content_type)], body).into_response(),
+        Err(why) => refuse(ErrorCode::Validation, why),
     }
 }
 

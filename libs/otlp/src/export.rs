@@ -160,7 +160,9 @@ impl Export {
 
     /// Offers an observation of a histogram, made in this `span`, as an exemplar for the next push of metrics.
     pub fn offer_exemplar(&self, metric: &'static str, attributes: &[KeyValue], value: f64, span: Context) {
-        if let Some(active) = self.active.as_ref().filter(|_| self.takes_metrics()) {
+        if let Some(active) = &self.active
+            && self.takes_metrics()
+        {
             active.exemplars.offer(metric, attributes, value, span);
         }
     }

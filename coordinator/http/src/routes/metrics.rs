@@ -22,11 +22,10 @@ pub fn router(telemetry: Telemetry) -> axum::Router {
 
 fn scrape(telemetry: &Telemetry, uri: &Uri, headers: &HeaderMap) -> Result<Response, ApiError> {
     let text = telemetry.render().map_err(|why| ApiError::new(api::ErrorCode::Internal, why))?;
-    let text = api::label_limit::apply(uri.query(), text)
-        .map_err(|why| ApiError::new(api::ErrorCode::Validation, why))?;
 
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    let (content_type, body) = api::openmetrics::answer(accept, text);
+    let (content_type, body) = api::openmetrics::answer_scrape(accept, uri.query(), text)
+        .map_err(|why| ApiError::new(api::ErrorCode::Validation, why))?;
     Ok(([(header::CONTENT_TYPE, content_type)], body).into_response())
 }
 

@@ -32,7 +32,7 @@ pub mod history;
 pub mod holds;
 pub mod installation;
 pub mod integrity;
-pub mod label_limit;
+mod label_limit;
 pub mod last_words;
 pub mod metrics;
 pub mod metrics_page;

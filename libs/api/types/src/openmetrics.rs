@@ -20,6 +20,15 @@ pub fn answer(accept: Option<&str>, text: String) -> (&'static str, String) {
     }
 }
 
+/// Like [`answer`], for a request whose `query` may limit the length of labels. Fails if that limit is invalid.
+pub fn answer_scrape(
+    accept: Option<&str>,
+    query: Option<&str>,
+    text: String,
+) -> Result<(&'static str, String), String> {
+    Ok(answer(accept, crate::label_limit::apply(query, text)?))
+}
+
 /// Whether the `Accept` header accepts OpenMetrics 1.0.0, with at least the quality that it gives to plain text.
 fn prefers_openmetrics(accept: &str) -> bool {
     let mut openmetrics_quality = 0.0f64;
