@@ -1,15 +1,12 @@
-//! PURE. The same rules, routes and scrape config in a world where everything happens faster.
+//! PURE. Alertmanager's routes in a world where everything happens faster.
 //!
-//! Every duration that they name is divided by the speed: how long an alert waits, how far a query looks back, how long
-//! a group gathers. Other figures stay.
+//! Every duration that they name is divided by the speed, such as how long a group gathers. Other figures stay.
 
 /// Milliseconds of each unit.
 const UNITS: [(&str, u64); 6] =
     [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000), ("w", 604_800_000)];
-/// Seconds that queries calculate with: an hour and a day.
-const SECONDS: [&str; 2] = ["3600", "86400"];
 
-/// A file of Prometheus or Alertmanager with its durations divided by `speed`.
+/// A config file with its durations divided by `speed`.
 pub fn hurried(text: &str, speed: u64) -> String {
     let mut hurried = String::with_capacity(text.len());
     for (at, line) in text.lines().enumerate() {
@@ -44,7 +41,6 @@ fn word_at(word: &str, speed: u64) -> String {
     let Ok(number) = number.parse::<u64>() else { return word.to_owned() };
     match UNITS.iter().find(|(name, _)| *name == unit) {
         Some((_, ms)) => format!("{}ms", (number * ms / speed).max(1)),
-        None if SECONDS.contains(&word) => (number / speed).to_string(),
         None => word.to_owned(),
     }
 }
@@ -56,20 +52,10 @@ mod tests {
     #[test]
     fn durations_are_divided_and_nothing_else_is() {
         for (shipped, faster) in [
-            ("        for: 30s", "        for: 1500ms"),
-            (
-                "avg_over_time(x:ratio_rate5m[5m]) < 0.5 offset 1h",
-                "avg_over_time(x:ratio_rate5m[15000ms]) < 0.5 offset 180000ms",
-            ),
-            (
-                "predict_linear(x[1h], 4 * 3600) / 86400 < 14.4",
-                "predict_linear(x[180000ms], 4 * 180) / 4320 < 14.4",
-            ),
+            ("  group_wait: 30s", "  group_wait: 1500ms"),
+            ("  repeat_interval: 1h", "  repeat_interval: 180000ms"),
             ("# for 2m", "# for 2m"),
-            (
-                "le=\"0.25\", code=~\"5..\", printf \"%.2f\" 127.0.0.1:8070",
-                "le=\"0.25\", code=~\"5..\", printf \"%.2f\" 127.0.0.1:8070",
-            ),
+            ("url: http://127.0.0.1:8070", "url: http://127.0.0.1:8070"),
         ] {
             assert_eq!(hurried(shipped, 20), format!("{faster}\n"));
         }
