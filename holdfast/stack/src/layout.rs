@@ -4,6 +4,8 @@ use crate::generated::GeneratedFile;
 use crate::{Error, configs};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 /// The most coordinators a cluster has.
@@ -199,7 +201,7 @@ impl Layout {
         coordinator: &Path,
         token_file: Option<&Path>,
     ) -> GeneratedFile {
-        let export_variables = export_variables();
+        let export_variables = export_variables(std::env::vars_os());
         let nodes: Vec<_> = self
             .node_places()
             .into_iter()
@@ -235,9 +237,9 @@ impl Layout {
 
 /// OpenTelemetry's variables, which the nodes inherit at the start and must have again after a repair. Headers are left out,
 /// because they may be secret.
-fn export_variables() -> std::collections::BTreeMap<String, String> {
-    let all = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+fn export_variables(environment: impl Iterator<Item = (OsString, OsString)>) -> BTreeMap<String, String> {
+    let all =
+        environment.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     all.filter(|(name, _)| name.starts_with("OTEL_") && !name.ends_with("_HEADERS")).collect()
 }
 
@@ -269,6 +271,13 @@ mod tests {
         assert_eq!(peers, ["node-1", "node-3"]);
         let alone = layout(1).node_places();
         assert_eq!(alone[0].config_json(&alone)["enable_redundancy"], false);
+    }
+
+    #[test]
+    fn a_repaired_node_gets_the_variables_of_the_export_but_no_secret() {
+        let names = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_HEADERS", "HOLDFAST_TOKEN"];
+        let kept = export_variables(names.into_iter().map(|name| (name.into(), "value".into())));
+        assert_eq!(Vec::from_iter(kept.keys()), ["OTEL_EXPORTER_OTLP_ENDPOINT"]);
     }
 
     #[test]
