@@ -26,11 +26,16 @@ struct RepairTrace {
     /// The incident's id. The id may change if another observer opened the same incident at the same time, so the root
     /// span gets the id only when the trace ends.
     incident: String,
+    /// Why the plan needs an operator. It makes the root span an error, unless the daemon goes on to repair the fault.
+    failure: Option<String>,
 }
 
 impl Drop for RepairTrace {
     fn drop(&mut self) {
         self.root.put(INCIDENT_ID, std::mem::take(&mut self.incident));
+        if let Some(why) = self.failure.take() {
+            self.root.fail(why);
+        }
     }
 }
 
@@ -46,7 +51,7 @@ impl RepairTraces {
         if !self.0.contains_key(&record.id) {
             let root = begin_root_span(record, history)?;
             // The incident's id is set below.
-            self.0.insert(record.id.clone(), RepairTrace { root, incident: String::new() });
+            self.0.insert(record.id.clone(), RepairTrace { root, incident: String::new(), failure: None });
         }
 
         // Keep the incident's id current. The plan's id stands in if the record names no incident.
@@ -76,11 +81,14 @@ impl RepairTraces {
             _ => {}
         }
 
-        if let Some(RepairTrace { root, .. }) = self.0.get_mut(&record.id) {
+        if let Some(RepairTrace { root, failure, .. }) = self.0.get_mut(&record.id) {
             if let Some(outcome @ (Outcome::Repaired | Outcome::Gone)) = record.outcome {
                 root.put("holdfast.repair.outcome", outcome.as_str());
+            }
+            if record.outcome == Some(Outcome::Repaired) {
+                *failure = None;
             } else if record.phase == Phase::NeedsPerson {
-                root.fail(record.detail.clone());
+                *failure = Some(record.detail.clone());
             }
         }
         self.0.retain(|id, _| history.open.contains_key(id));
@@ -95,7 +103,7 @@ impl RepairTraces {
 
     /// Begins a span below the root span of a plan.
     fn child_span(&self, plan_id: &str, name: &'static str) -> Option<Span> {
-        let RepairTrace { root, incident } = self.0.get(plan_id)?;
+        let RepairTrace { root, incident, .. } = self.0.get(plan_id)?;
         let span = Export::installed().tracer().span(name, SpanKind::Internal, root.context().into())?;
         Some(span.with(INCIDENT_ID, incident.clone()))
     }
