@@ -34,7 +34,12 @@ impl RecentCrashes {
                 _ => {}
             }
         }
-        self.0.retain(|entry| observation.at_ms.saturating_sub(entry.at_ms) <= CRASH_MEMORY_MS);
+
+        self.0.retain_mut(|entry| {
+            let ago_ms = observation.at_ms.saturating_sub(entry.at_ms);
+            entry.crash.ago_ms = Some(ago_ms);
+            ago_ms <= CRASH_MEMORY_MS
+        });
     }
 
     /// Notes that this daemon has started the node's process.

@@ -32,35 +32,40 @@ impl Ending {
     }
 }
 
-/// The sort of exit that most of the node's latest crashes are known to share.
-fn usual_ending(node: &str, view: &ClusterView) -> Ending {
-    let endings = Vec::from_iter(latest_crashes(node, view).iter().map(|crash| Ending::of(&crash.exit)));
-    let is_usual =
-        |ending: &Ending| endings.iter().filter(|other| *other == ending).count() > COMPARED_CRASHES / 2;
-    endings.iter().copied().find(is_usual).unwrap_or(Ending::Unexplained)
+/// The sort of exit that most of the nodes' latest crashes are known to share, on each of the nodes.
+fn usual_ending(nodes: &[String], view: &ClusterView) -> Ending {
+    let endings_of = |node: &String| {
+        Vec::from_iter(latest_crashes(node, view).iter().map(|crash| Ending::of(&crash.exit)))
+    };
+    let by_node = Vec::from_iter(nodes.iter().map(endings_of));
+
+    let is_usual = |ending: &Ending| {
+        let count = |endings: &Vec<Ending>| endings.iter().filter(|other| *other == ending).count();
+        let prevails_on_each = by_node.iter().all(|endings| 2 * count(endings) > endings.len());
+        prevails_on_each && by_node.iter().map(count).sum::<usize>() > COMPARED_CRASHES / 2
+    };
+    by_node.iter().flatten().copied().find(is_usual).unwrap_or(Ending::Unexplained)
 }
 
 /// Names a cause, and gives its advice, only if it holds for every node of the incident.
 pub(super) fn wording(finding: &Finding, view: &ClusterView) -> Wording {
     let about_nodes = |template| fill(template, "NODE", &finding.nodes, "a node");
-    let mut endings = Vec::from_iter(finding.nodes.iter().map(|node| usual_ending(node, view)));
-    endings.dedup();
 
-    let (title, step) = match endings[..] {
-        [Ending::OutOfMemory] => (
+    let (title, step) = match usual_ending(&finding.nodes, view) {
+        Ending::OutOfMemory => (
             "NODE [keeps|keep] crashing, because the kernel kills [it|them] for lack of memory",
             "Give NODE more memory: raise the limit of [its unit or container|their units or containers], or free \
              memory on [its host|their hosts]. On the [host|hosts] of NODE, `sudo dmesg -T` shows which limit was reached.",
         ),
-        [Ending::Error] => (
+        Ending::Error => (
             "NODE [keeps|keep] crashing with an error",
             "On the [host|hosts] of NODE, fix the error that the evidence quotes.",
         ),
-        [Ending::Killed] => (
+        Ending::Killed => (
             "NODE [keeps|keep] crashing, because something kills [it|them]",
             "Find out what sends SIGKILL. If it is the kernel, `sudo dmesg -T` on the [host|hosts] of NODE says so.",
         ),
-        _ => return Wording::default(),
+        Ending::Unexplained => return Wording::default(),
     };
     Wording {
         title: Some(about_nodes(title)),

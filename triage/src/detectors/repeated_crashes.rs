@@ -2,12 +2,17 @@
 //!
 //! The nodes do the counting, so a command that has only just started sees as much as the monitor. These findings stand
 //! beside those of the single crashes, and no repair step follows from them.
+//!
+//! A crash may also move with the leadership, as when a request exhausts the memory of whichever node serves it. No node
+//! then counts enough, so the crashes that the daemons have seen are added up across the nodes.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::evidence::cluster_view::{ClusterView, NodeView};
+use crate::evidence::exits::{describe_latest_crashes, latest_crashes};
 use crate::evidence::report::Span;
 use crate::fault::finding::Severity;
 use api::past::{CrashingWorker, MAX_CRASHES, RepeatedCrashes};
+use program::headline::in_words;
 
 /// How long a crashed node may be away before its last count is too old to show.
 const RESTART_SECONDS: f64 = 30.0;
@@ -18,7 +23,9 @@ const COUNTING_SECONDS: f64 = 6.0;
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let mut findings = Vec::from_iter(crashing_workers(now, window, limits));
 
-    for node in &now.nodes {
+    let shared = crashing_in_turn(now, window, limits);
+    let is_in_shared = |node: &&NodeView| shared.as_ref().is_some_and(|finding| finding.names(node.name()));
+    for node in now.nodes.iter().filter(|node| !is_in_shared(node)) {
         // Each crash silences the node that does the counting, so use its last count until it is back.
         let mut sightings =
             window.recent(now, RESTART_SECONDS).filter_map(|view| view.node_at(&node.address));
@@ -33,12 +40,55 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         });
         if held.at_least(limits.confirmations, 0.0) {
             let mut evidence = vec![describe(node.name(), crashes)];
-            evidence.extend(crate::evidence::exits::describe_latest_crashes(node.name(), now));
+            evidence.extend(describe_latest_crashes(node.name(), now));
             let nodes = vec![node.name().to_owned()];
             findings.push(Finding::new(Cause::KeepsCrashing, Severity::Warning, held, nodes, evidence));
         }
     }
+    findings.extend(shared);
     findings
+}
+
+/// One finding for the nodes that share a series of crashes.
+fn crashing_in_turn(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+    let (nodes, crashes) = shared_series(now)?;
+    let held = window.held(now, |view| shared_series(view).is_some());
+    if !held.at_least(limits.confirmations, 0.0) {
+        return None;
+    }
+
+    let mut evidence = vec![format!(
+        "{} have crashed {} times between them in the last {}, most recently {} ago",
+        in_words(&nodes),
+        crashes.count,
+        Span::from_millis(crashes.first_ago_ms),
+        Span::from_millis(crashes.last_ago_ms),
+    )];
+    evidence.extend(nodes.iter().flat_map(|node| describe_latest_crashes(node, now)));
+    Some(Finding::new(Cause::KeepsCrashing, Severity::Warning, held, nodes, evidence))
+}
+
+/// The nodes whose crashes add up to a series, if there are several. A crash without a known reason does not count: two kills
+/// on different hosts need have nothing in common.
+fn shared_series(view: &ClusterView) -> Option<(Vec<String>, RepeatedCrashes)> {
+    let mut nodes = Vec::new();
+    let mut ages_ms = Vec::new();
+    for node in &view.nodes {
+        let crashes = latest_crashes(node.name(), view).into_iter();
+        let explained = crashes.filter(|crash| crash.exit.out_of_memory || crash.exit.is_own_failure());
+        let own_ages_ms = Vec::from_iter(explained.filter_map(|crash| crash.ago_ms));
+        if !own_ages_ms.is_empty() {
+            nodes.push(node.name().to_owned());
+            ages_ms.extend(own_ages_ms);
+        }
+    }
+
+    // One crash on each node is a single event, such as a broken config that has reached them all.
+    let has_node_crashed_again = ages_ms.len() > nodes.len();
+    if nodes.len() < 2 || !has_node_crashed_again {
+        return None;
+    }
+    Some((nodes, RepeatedCrashes::among(ages_ms)?))
 }
 
 /// Whether the node's report can be trusted about crashes: it has a count, or the process has run long enough to have one.

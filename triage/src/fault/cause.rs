@@ -752,7 +752,7 @@ causes! {
         place: Process,
         title: "repeated crashes",
         headline: "NODE [keeps|keep] crashing",
-        meaning: "The node comes back after each crash, but has crashed at least four times within 30 minutes.",
+        meaning: "The node comes back after each crash, but has crashed at least four times within 30 minutes, alone or in turn with other nodes.",
         instruction: "On the host of NODE, read the last errors that it printed before each crash. If there are none, read the kernel's log on that host with `sudo dmesg -T`.",
         properties: [ShownJoined, OutlastsProcess],
         explains: [],

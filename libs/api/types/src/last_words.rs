@@ -51,6 +51,9 @@ pub struct PastCrash {
     pub exit: Exit,
     /// Whether this daemon has started the node again.
     pub was_restarted: bool,
+    /// How long ago the crash was. Releases up to 0.4.0 don't say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ago_ms: Option<u64>,
 }
 
 /// How a process ended.

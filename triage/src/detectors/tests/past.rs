@@ -51,6 +51,38 @@ fn a_series_of_crashes_is_shown_through_the_next_crash() {
     assert!(!is_shown(&scene.round(|_| {}).1));
 }
 
+/// The incidents of five nodes, of which these have ended with `exit`, one every 20 seconds.
+fn after_crashes_of(nodes: &[usize], exit: &Value) -> Vec<crate::Incident> {
+    let crash = |(node, turn): (&usize, u64)| json!({"node": format!("node-{node}"), "exit": exit, "ago_ms": turn * 20_000});
+    let (view, findings) = crate::fixture::Scene::new(5).rounds(3, |answers| {
+        answers.check_in("h1", "", &[1, 2, 3, 4, 5]);
+        answers.daemon_facts("h1").crashes =
+            serde_json::from_value(nodes.iter().zip(0..).map(crash).collect()).unwrap();
+    });
+    let mut incidents = crate::diagnose(&view, findings);
+    incidents.retain(|incident| incident.finding.cause == Cause::KeepsCrashing);
+    incidents
+}
+
+#[test]
+fn crashes_that_move_from_node_to_node_add_up() {
+    let incident = only(after_crashes_of(&[1, 2, 3, 1], &json!({"signal": 9, "out_of_memory": true})));
+
+    assert_eq!(incident.finding.nodes, ["node-1", "node-2", "node-3"]);
+    assert!(incident.needs_operator);
+    assert!(incident.account.title.ends_with("for lack of memory"), "{}", incident.account.title);
+}
+
+#[test]
+fn neither_unexplained_kills_nor_one_failure_of_every_node_add_up() {
+    let error = json!({"status": 1, "last_error": "no such file"});
+
+    assert_eq!(after_crashes_of(&[1, 2, 3, 1], &json!({"signal": 9})), []);
+    assert_eq!(after_crashes_of(&[1, 2, 3, 4, 5], &error), []);
+    assert_eq!(after_crashes_of(&[1, 2, 1], &error), []);
+    assert_eq!(after_crashes_of(&[1, 2, 1, 2], &error).len(), 1);
+}
+
 #[test]
 fn a_single_crash_is_another_incident_than_the_series() {
     let nodes = ["node-2".to_owned()];
