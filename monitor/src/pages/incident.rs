@@ -345,6 +345,12 @@ fn first_evidence(record: &IncidentRecord) -> Vec<String> {
     lines
 }
 
+/// The address of the incident's dashboard, if there is a Grafana.
+pub(super) fn dashboard(record: &IncidentRecord, links: &Links) -> Option<String> {
+    let grafana = links.grafana.as_ref()?;
+    Some(triage::verdict::dashboard::around(grafana, None, record.cause, record.started_at, record.ended_at))
+}
+
 pub fn page(
     model: &PageModel,
     report: &IncidentReport,
@@ -367,15 +373,7 @@ pub fn page(
         story: story(model, report),
         is_outage: diagnosed.is_some_and(|incident| incident.stops_service),
         around: range.href("/report"),
-        dashboard: (links.grafana.as_ref()).map(|grafana| {
-            triage::verdict::dashboard::around(
-                grafana,
-                None,
-                record.cause,
-                record.started_at,
-                record.ended_at,
-            )
-        }),
+        dashboard: dashboard(record, links),
         traces: record.trace_ids.iter().map(|id| (id.clone(), links.of_trace(id))).collect(),
         nodes: record.nodes.iter().map(|node| (node.clone(), node_href(node))).collect(),
         account: if record.ended_at.is_none() {

@@ -2,7 +2,8 @@
 
 use super::incident::{divergence_table, remarks, timeline_row, who_was_told};
 use super::incidents::row;
-use crate::incidents::IncidentReport;
+use crate::config::Links;
+use crate::incidents::{IncidentRecord, IncidentReport};
 use jiff::Timestamp;
 use program::text::{Part, begins_link, parts};
 use triage::Severity;
@@ -118,8 +119,22 @@ fn told_section(report: &IncidentReport) -> Vec<String> {
     blocks
 }
 
+/// The incident's dashboard and the traces of its repairs, as a list. A trace is linked if there is a viewer.
+fn link_list(record: &IncidentRecord, links: &Links) -> Option<String> {
+    let autolink =
+        |url: String| format!("<{}>", url.replace(' ', "%20").replace('<', "%3C").replace('>', "%3E"));
+
+    let dashboard =
+        super::incident::dashboard(record, links).map(|url| format!("- **Dashboard:** {}", autolink(url)));
+    let traces = record
+        .trace_ids
+        .iter()
+        .map(|id| format!("- **Trace:** {}", links.of_trace(id).map_or_else(|| plain(id), autolink)));
+    dashboard.into_iter().chain(traces).reduce(|all, item| format!("{all}\n{item}"))
+}
+
 /// The whole draft. It ends with empty sections for the author to fill in.
-pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
+pub fn draft(report: &IncidentReport, links: &Links, now: Timestamp) -> String {
     let record = &report.record;
     let row = row(record, now);
     let time = |at: Timestamp| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string();
@@ -154,6 +169,9 @@ pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
         ),
     }
 
+    if let Some(list) = link_list(record, links) {
+        blocks.extend(["## Links".into(), list]);
+    }
     blocks.extend(told_section(report));
 
     for divergence in record.divergences.iter().map(divergence_table) {

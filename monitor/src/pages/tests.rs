@@ -278,7 +278,7 @@ fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
             assert!(html.contains(part), "{part} is missing in {html}");
         }
     }
-    let draft = postmortem::draft(&report, model.view.at);
+    let draft = postmortem::draft(&report, &Default::default(), model.view.at);
     assert_harmless(&draft);
     assert!(draft.contains(r"a\|b") && draft.contains(r"\# \[c\](d) |"), "{draft}");
 }
@@ -295,7 +295,7 @@ fn a_postmortem_mentions_nobody_links_nowhere_and_keeps_its_command() {
     };
     let report =
         IncidentReport { record, timeline: vec![], logs: vec![], truncated: false, is_timeline_cut: false };
-    let draft = postmortem::draft(&report, model.view.at);
+    let draft = postmortem::draft(&report, &Default::default(), model.view.at);
     for line in [
         r"- @&#8203;Channel https\://a.example WWW\.a.example",
         r"- 1\. is down",
@@ -325,7 +325,7 @@ fn the_postmortem_of_a_repaired_incident_does_not_say_that_the_repair_is_under_w
             truncated: false,
             is_timeline_cut: false,
         };
-        postmortem::draft(&report, model.view.at)
+        postmortem::draft(&report, &Default::default(), model.view.at)
     };
 
     assert!(draft(None).contains("Under way"));
@@ -553,10 +553,15 @@ fn an_incident_links_to_the_dashboard_of_its_time_and_to_its_trace() {
     let plain = html(crate::config::Links::default());
     assert!(plain.contains("4bf9") && !plain.contains(">Dashboard<"), "{plain}");
     let (grafana, traces) = (Some("https://g".into()), Some("https://j/trace/TRACE_ID".into()));
-    let linked = html(crate::config::Links { grafana, traces, ..Default::default() }).replace("&#38;", "&");
+    let links = crate::config::Links { grafana, traces, ..Default::default() };
+    let linked = html(links.clone()).replace("&#38;", "&");
     let (from, to) = (start_ms - 600_000, start_ms + 600_000);
     assert!(linked.contains(&format!("\"https://g/d/holdfast-recovery?from={from}&to={to}\"")), "{linked}");
     assert!(linked.contains("\"https://j/trace/4bf9\""), "{linked}");
+
+    let draft = postmortem::draft(&report, &links, report.record.started_at);
+    assert!(draft.contains(&format!("<https://g/d/holdfast-recovery?from={from}&to={to}>")), "{draft}");
+    assert!(draft.contains("**Trace:** <https://j/trace/4bf9>"), "{draft}");
 }
 
 #[test]

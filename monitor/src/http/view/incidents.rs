@@ -117,7 +117,7 @@ async fn markdown(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> 
     export(&shared, id, |report| {
         (
             [(header::CONTENT_TYPE, "text/markdown; charset=utf-8")],
-            postmortem::draft(&report, Timestamp::now()),
+            postmortem::draft(&report, &shared.links, Timestamp::now()),
         )
             .into_response()
     })

@@ -66,7 +66,7 @@ async fn the_tries_of_all_daemons_make_one_line_that_survives_a_restart() {
     assert_eq!(report.record.alerts, before.alerts);
     assert_eq!(told::answer(&report.record).text, "A page was accepted by chat.");
     assert_eq!(report.timeline.iter().filter(|entry| entry.kind == EntryKind::Alert).count(), 2);
-    let draft = crate::pages::postmortem::draft(&report, after(99.0));
+    let draft = crate::pages::postmortem::draft(&report, &Default::default(), after(99.0));
     assert!(draft.contains("| Page | chat | accepted, after 5 tries | host-1 |"), "{draft}");
 }
 

@@ -393,5 +393,8 @@ fn describe(
     if let Some(ground) = ground {
         text += &format!(". {}", ground.in_words());
     }
+    if let Some(first) = bad.first() {
+        text += &format!(". See run {}", first.run.id);
+    }
     text
 }
