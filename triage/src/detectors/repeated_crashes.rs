@@ -11,6 +11,7 @@ use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::exits::{describe_latest_crashes, latest_crashes};
 use crate::evidence::report::Span;
 use crate::fault::finding::Severity;
+use api::last_words::PastCrash;
 use api::past::{CrashingWorker, MAX_CRASHES, RepeatedCrashes};
 use program::headline::in_words;
 
@@ -18,12 +19,14 @@ use program::headline::in_words;
 const RESTART_SECONDS: f64 = 30.0;
 /// A new process waits five seconds before it counts the end of the previous one, which may have been a repair.
 const COUNTING_SECONDS: f64 = 6.0;
+/// An older crash is not added to those of other nodes.
+const SHARED_WITHIN_MS: u64 = 30 * 60_000;
 
 /// A finding for each such node, and one for all such workers.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let mut findings = Vec::from_iter(crashing_workers(now, window, limits));
 
-    let shared = crashing_in_turn(now, window, limits);
+    let shared = crashing_in_turn(now, window);
     let is_in_shared = |node: &&NodeView| shared.as_ref().is_some_and(|finding| finding.names(node.name()));
     for node in now.nodes.iter().filter(|node| !is_in_shared(node)) {
         // Each crash silences the node that does the counting, so use its last count until it is back.
@@ -49,13 +52,10 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     findings
 }
 
-/// One finding for the nodes that share a series of crashes.
-fn crashing_in_turn(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+/// One finding for the nodes that share a series of crashes. It needs no confirmation, because the crashes are past.
+fn crashing_in_turn(now: &ClusterView, window: &Window) -> Option<Finding> {
     let (nodes, crashes) = shared_series(now)?;
     let held = window.held(now, |view| shared_series(view).is_some());
-    if !held.at_least(limits.confirmations, 0.0) {
-        return None;
-    }
 
     let mut evidence = vec![format!(
         "{} have crashed {} times between them in the last {}, most recently {} ago",
@@ -68,15 +68,23 @@ fn crashing_in_turn(now: &ClusterView, window: &Window, limits: &Limits) -> Opti
     Some(Finding::new(Cause::KeepsCrashing, Severity::Warning, held, nodes, evidence))
 }
 
-/// The nodes whose crashes add up to a series, if there are several. A crash without a known reason does not count: two kills
-/// on different hosts need have nothing in common.
+/// The nodes whose crashes of one sort add up to a series, if there are several. A crash without a known reason does not
+/// count: two kills on different hosts need have nothing in common.
 fn shared_series(view: &ClusterView) -> Option<(Vec<String>, RepeatedCrashes)> {
+    series_of(view, |crash| crash.exit.out_of_memory)
+        .or_else(|| series_of(view, |crash| crash.exit.is_own_failure()))
+}
+
+fn series_of(
+    view: &ClusterView,
+    is_of_sort: fn(&PastCrash) -> bool,
+) -> Option<(Vec<String>, RepeatedCrashes)> {
     let mut nodes = Vec::new();
     let mut ages_ms = Vec::new();
     for node in &view.nodes {
-        let crashes = latest_crashes(node.name(), view).into_iter();
-        let explained = crashes.filter(|crash| crash.exit.out_of_memory || crash.exit.is_own_failure());
-        let own_ages_ms = Vec::from_iter(explained.filter_map(|crash| crash.ago_ms));
+        let crashes = latest_crashes(node.name(), view).into_iter().filter(|crash| is_of_sort(crash));
+        let own_ages_ms =
+            Vec::from_iter(crashes.filter_map(|crash| crash.ago_ms).filter(|ms| *ms <= SHARED_WITHIN_MS));
         if !own_ages_ms.is_empty() {
             nodes.push(node.name().to_owned());
             ages_ms.extend(own_ages_ms);
