@@ -2,11 +2,11 @@ mod alerts;
 mod blackouts;
 
 use super::*;
-use jiff::SignedDuration;
 use crate::daemon::Daemon;
 use crate::history::{History, Record, Settings};
 use api::history::HistoryState::{Filling, Lost};
 use api::service::Reason;
+use jiff::SignedDuration;
 use serde_json::{Value, json};
 use triage::detectors::Limits;
 use triage::evidence::daemon_api::AuditRecord;

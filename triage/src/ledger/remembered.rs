@@ -14,8 +14,8 @@ const UNMEASURED_LINK_SECONDS: f64 = 60.0;
 const UNANSWERED_SECONDS: f64 = 15.0;
 
 impl Entry {
-    /// The finding that keeps this incident visible although this round's detectors did not find it. There are two
-    /// cases: a full or nearly full disk on a node that does not serve, and a pause of a fault that comes and goes.
+    /// The finding that keeps this incident visible although this round's detectors did not find it. Either the
+    /// fault comes and goes, or it is one of a disk whose node does not write enough to show it.
     pub(super) fn remembered(&self, view: &ClusterView, detected: &[Finding]) -> Option<Finding> {
         // A stored record ends when the daemon's plan does, and that may be during a pause of an intermittent fault. So
         // the end is ignored as long as every round still shows the incident.
@@ -29,9 +29,12 @@ impl Entry {
             self.is_flapping(view) && self.flapping.remembers(detection.at, self.cooling_period(), view);
         let may_persist =
             is_pause || self.is_link_unmeasured(detection, view) || self.is_host_still_silent(view);
-        let why = if may_persist && !detected.iter().any(|found| self.gives_way_to(found, view)) {
+        let is_unchallenged = || !detected.iter().any(|found| self.gives_way_to(found, view));
+        let why = if may_persist && is_unchallenged() {
             finding.severity = finding.severity.min(Severity::Warning);
             "it comes and goes"
+        } else if self.is_disk_unmeasured(detection, view) && is_unchallenged() {
+            "as last seen; there is still no leader"
         } else if matches!(finding.cause, Cause::DiskFull | Cause::DiskLow) {
             finding.nodes.retain(|name| self.is_disk_state_unknown(name, view, detected));
             if finding.nodes.is_empty() {
@@ -67,6 +70,14 @@ impl Entry {
         let mut own_nodes = self.finding.nodes.iter().filter_map(|name| member(view, name));
 
         is_shown_link && is_recent && own_nodes.any(is_unmeasured)
+    }
+
+    /// Whether the incident is about disks that have prevented an election, and there is still no leader. The nodes then sync
+    /// only their votes, so a round between two of those shows nothing.
+    fn is_disk_unmeasured(&self, detection: &Detection, view: &ClusterView) -> bool {
+        let is_about_syncs = matches!(self.finding.cause, Cause::DiskStalled | Cause::SlowDisks);
+        let is_same_outage = self.is_shown() && self.flapping.has_stopped_service() && view.leader.is_none();
+        is_about_syncs && is_same_outage && view.at.duration_since(detection.at) < self.cooling_period()
     }
 
     /// Whether the incident is about one host that was cut off, and requests to it still time out. Under heavy loss, a

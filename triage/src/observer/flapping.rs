@@ -138,6 +138,32 @@ fn slow_disks_stay_the_cause_of_an_outage_in_which_the_nodes_rarely_sync() {
 }
 
 #[test]
+fn stalled_disks_stay_the_cause_between_two_votes() {
+    let bad_rounds = std::cell::Cell::new(0);
+    let sync_for_seven_seconds = |answers: &mut Answers| {
+        bad_rounds.set(bad_rounds.get() + 1);
+        for node in 1..=3 {
+            let report = answers.report(node);
+            report.status.role = api::cluster::Role::Candidate;
+            report.status.current_leader = None;
+            if node < 3 {
+                report.progress.log_syncs = 10_000 + bad_rounds.get() / 7;
+                report.progress.log_busy_ms = bad_rounds.get() % 7 * 1_000 + 500;
+            }
+        }
+    };
+
+    let rounds = watch(60, |_| true, sync_for_seven_seconds);
+
+    let causes = rounds.iter().map(|round| round.incidents.first().map(|incident| incident.finding.cause));
+    let since_named = Vec::from_iter(causes.skip_while(|cause| *cause != Some(Cause::DiskStalled)));
+    assert!(
+        since_named.len() > 40 && since_named.iter().all(|cause| *cause == since_named[0]),
+        "{since_named:?}"
+    );
+}
+
+#[test]
 fn a_long_pause_between_outages_is_no_all_clear_while_the_disks_stay_slow() {
     let bad_rounds = std::cell::Cell::new(0);
     let slow_disks = |answers: &mut Answers| {
