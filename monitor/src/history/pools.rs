@@ -79,18 +79,19 @@ impl PoolUse {
     /// Reads the use of the pool of that name, or of all pools together. `None` if nothing was recorded.
     pub fn of(answer: &Answer, pool: Option<&str>) -> Option<PoolUse> {
         let of = |metric: &Metric| points(answer, pool, metric);
-        let sum = |metric: &Metric| of(metric).iter().map(|point| point.mean).sum::<f64>();
+        // A pool may exist for only a part of a step.
+        let sum = |metric: &Metric| of(metric).iter().map(|point| point.mean * point.weight).sum::<f64>();
         let highest = |metric: &Metric| of(metric).iter().map(|point| point.max).fold(0.0, f64::max);
 
-        let steps = of(&metric::POOL_FULL).len();
-        if steps == 0 {
+        let samples: f64 = of(&metric::POOL_FULL).iter().map(|point| point.weight).sum();
+        if samples == 0.0 {
             return None;
         }
 
         let slots = sum(&metric::POOL_SLOTS);
         Some(PoolUse {
             used_percent: (slots > 0.0).then(|| 100.0 * sum(&metric::POOL_USED) / slots),
-            full_percent: sum(&metric::POOL_FULL) / steps as f64,
+            full_percent: sum(&metric::POOL_FULL) / samples,
             longest_wait_for_slot_ms: highest(&metric::POOL_SLOT_WAIT),
             longest_other_wait_ms: highest(&metric::POOL_OTHER_WAIT),
         })

@@ -241,7 +241,7 @@ fn point((at, value): &(f64, String), query: &Query) -> Option<Point> {
     let value: f64 = value.parse().ok().filter(|value: &f64| value.is_finite())?;
     let begin_ms = (at * 1_000.0).round() as i64 - query.step_seconds as i64 * 1_000;
     let at = Timestamp::from_millisecond(begin_ms).ok()?;
-    Some(Point { at, mean: value, min: value, max: value, last: value })
+    Some(Point { at, mean: value, min: value, max: value, last: value, weight: 1.0 })
 }
 
 #[cfg(test)]

@@ -191,6 +191,8 @@ pub struct Point {
     pub min: f64,
     pub max: f64,
     pub last: f64,
+    /// How much the point counts in a mean over several: its number of samples, or 1 if that is not known.
+    pub weight: f64,
 }
 
 /// The points of one metric, for the cluster, for one node, or for one node and its peer.
@@ -350,7 +352,14 @@ mod tests {
                 metric: &metric::RTT,
                 node: Some("node-1".into()),
                 peer: Some("node-2".into()),
-                points: vec![Point { at, mean: 1.0 / 3.0, min: 0.0, max: 123_456_789.0, last: 2.0 }],
+                points: vec![Point {
+                    at,
+                    mean: 1.0 / 3.0,
+                    min: 0.0,
+                    max: 123_456_789.0,
+                    last: 2.0,
+                    weight: 1.0,
+                }],
                 states: BTreeMap::new(),
             }],
         };

@@ -34,6 +34,7 @@ struct StepRow {
     max: f64,
     mean: f64,
     last: f64,
+    samples: f64,
 }
 
 /// Answers a query with one point for each series and step that has a sample.
@@ -71,6 +72,7 @@ pub(super) fn answer_query(
             max: row.get(3)?,
             mean: row.get(4)?,
             last: row.get(5)?,
+            samples: row.get(6)?,
         })
     };
     let rows: Vec<StepRow> =
@@ -122,7 +124,8 @@ fn aggregation_sql(wanted: &[RequestedSeries], parts: &[Part], step_seconds: u64
 
     let step_ms = step_seconds * 1_000;
     format!(
-        "SELECT series, at_ms // {step_ms} AS bucket, min(min), max(max), sum(sum) / sum(count), arg_max(last, at_ms)
+        "SELECT series, at_ms // {step_ms} AS bucket, min(min), max(max), sum(sum) / sum(count), arg_max(last, at_ms),
+             sum(count)::DOUBLE
          FROM ({}) GROUP BY series, bucket ORDER BY series, bucket LIMIT {}",
         parts.join(" UNION ALL "),
         MAX_ANSWER_POINTS + 1
@@ -165,7 +168,7 @@ fn to_point(row: &StepRow, metric: &Metric, step_seconds: u64) -> Option<Point> 
     let at = Timestamp::from_millisecond(row.step_number * step_seconds as i64 * 1_000).ok()?;
     // The values of a state stand for names, such as roles. Their mean has no meaning, so the last value replaces it.
     let mean = if metric.kind == Kind::State { row.last } else { row.mean };
-    Some(Point { at, mean, min: row.min, max: row.max, last: row.last })
+    Some(Point { at, mean, min: row.min, max: row.max, last: row.last, weight: row.samples })
 }
 
 /// The name of each value that occurs in `points`. It is empty unless the metric is a state.

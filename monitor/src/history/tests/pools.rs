@@ -26,6 +26,10 @@ async fn a_pool_that_was_full_half_of_the_time_needs_more_workers() {
     assert_eq!((gpu.used_percent, gpu.full_percent, gpu.longest_wait_for_slot_ms), (Some(50.0), 50.0, 900.0));
     assert_eq!((gpu.need(), uses["gpu=no"].need()), (Need::More, Need::Enough));
 
+    let uneven_steps = Query::new(METRICS.into(), None, start(), after(20), 15).unwrap();
+    let coarse = PoolUse::of_each(&history.query(uneven_steps).await.unwrap())["gpu=yes"];
+    assert_eq!((coarse.used_percent.map(f64::round), coarse.full_percent.round()), (Some(50.0), 50.0));
+
     let series = &serde_json::to_value(&answer).unwrap()["series"][1];
     assert_eq!((&series["pool"], series.get("node")), (&json!("gpu=no"), None));
     history.close();

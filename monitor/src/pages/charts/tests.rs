@@ -28,6 +28,7 @@ pub fn series(metric: &'static Metric, node: Option<&str>, points: &[(i64, f64)]
         min: value,
         max: value,
         last: value,
+        weight: 1.0,
     };
     history::Series {
         metric,

@@ -39,6 +39,7 @@ fn history(pools: &Value, steps: i64) -> Result<PoolHistory, String> {
             min: mean,
             max: mean,
             last: mean,
+            weight: 1.0,
         };
         let points = (0..steps).map(point).collect();
         series.push(Series {
