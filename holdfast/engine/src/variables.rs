@@ -10,6 +10,7 @@ use cli_base::{CliError, print};
 use client::{Client, Repeat};
 use runners::Mask;
 use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::env::VarError;
 use std::path::Path;
@@ -118,6 +119,10 @@ impl Passed {
         self.variables.values.keys().cloned().collect()
     }
 
+    pub fn values(&self) -> &BTreeMap<String, String> {
+        &self.variables.values
+    }
+
     /// The entry of a task's `env` that tells its worker to fetch the values.
     pub fn task_variable(&self, run_id: &str) -> Option<(String, String)> {
         (!self.is_empty()).then(|| PassedNames::new(run_id, &self.variables).variable())
@@ -148,14 +153,14 @@ impl Passed {
     ///
     /// A path, or a word such as `integration` or `shop.settings`, is let through, because it gets there by chance.
     pub fn refuse_in(&self, place: &str, texts: &[impl AsRef<str>]) -> Result<(), CliError> {
-        let is_in_texts = |spelling: &String| texts.iter().any(|text| text.as_ref().contains(spelling));
-        let is_exposed = |secret: &str| {
+        let all_texts = Vec::from_iter(texts.iter().map(AsRef::as_ref)).join("\0");
+        let is_exposed = |secret: &String| {
             let is_word = secret.chars().all(|c| c.is_ascii_lowercase() || "._".contains(c));
-            !is_word && !Path::new(secret).exists() && Mask::spellings(secret).iter().any(is_in_texts)
+            !is_word && !Path::new(secret).exists() && Mask::is_spelled_in(secret, &all_texts)
         };
 
         for (name, value) in &self.variables.values {
-            if Mask::secrets_in(value).any(is_exposed) {
+            if Mask::secrets_in(value).iter().any(is_exposed) {
                 let name = print::visible(name);
                 return Err(CliError::Usage(format!(
                     "the value of {name} is in {place}, which the cluster stores: read the variable on the worker \

@@ -17,14 +17,14 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use trees::returned::{self, Packed, Patterns, Receipt, Search, Written};
+use trees::returned::{self, Patterns, Receipt, Search, Written};
 use trees::{Files, Role};
 
 /// How long the files of one batch may delay its result.
 const SEND_LIMIT: Duration = Duration::from_secs(60);
 /// How long one node may take for one piece.
 const PIECE_LIMIT: Duration = Duration::from_secs(15);
-/// The most batches whose files are in memory at once.
+/// The most batches whose files are packed at once.
 const MAX_CONCURRENT_BATCHES: usize = 2;
 const MAX_REMEMBERED_MASKS: usize = 16;
 
@@ -134,24 +134,22 @@ impl Transfer<'_> {
         let Returns { client, turns, masks_of_own_folders } = &self.worker.returns;
         let _turn = turns.acquire().await;
 
-        let Outgoing { mut files, mask, is_from_own_folder } = written;
-        let mut masks = vec![mask];
+        let Outgoing { mut files, mut mask, is_from_own_folder } = written;
         if is_from_own_folder {
-            masks.extend(masks_of_own_folders.lock().iter().cloned());
+            masks_of_own_folders.lock().iter().for_each(|earlier| mask.extend(earlier));
         }
-        masks.retain(|mask| !mask.is_empty());
-        files.may_hold_secrets = !masks.is_empty();
+        files.may_hold_secrets = !mask.is_empty();
 
-        let mask =
-            move |bytes: Vec<u8>| masks.iter().fold(bytes, |bytes, mask| mask.bytes(&bytes).into_owned());
-        let packing = tokio::task::spawn_blocking(move || returned::pack(&files, mask));
-        let packed = packing.await.map_err(|error| error.to_string())?;
-        let Packed { receipt: complete, pieces } = packed.map_err(|error| error.to_string())?;
-        let manifest = complete.manifest;
-        *receipt = Receipt { manifest: None, ..complete };
+        let mut packed = blocking(move || returned::pack(&files, &|from, to| mask.copy(from, to))).await?;
+        let manifest = packed.receipt.manifest;
+        *receipt = Receipt { manifest: None, ..packed.receipt.clone() };
 
         let worker_id = &self.worker.config.worker_id;
-        for (id, piece) in pieces {
+        loop {
+            let next;
+            (next, packed) = blocking(move || Ok((packed.next().transpose()?, packed))).await?;
+            let Some((id, piece)) = next else { return Ok(()) };
+
             match client.put_returned_piece(worker_id, self.task.token, &id.to_string(), &piece).await {
                 // The manifest is the first piece.
                 Ok(()) => receipt.manifest = manifest,
@@ -161,6 +159,12 @@ impl Transfer<'_> {
                 Err(error) => return Err(error.to_string()),
             }
         }
-        Ok(())
     }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> Result<T, String> {
+    let done = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
+    done.map_err(|error| error.to_string())
 }

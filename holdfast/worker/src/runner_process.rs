@@ -272,7 +272,7 @@ impl RunnerProcess {
             if has_failure(&report) || exited_after_failure || view.copy_with(cwd).is_some() {
                 report.supplement.changed = project_files::changed_in_view(cwd, &view, started_at);
             }
-            runners::Mask::of(&batch.env).report(&mut report);
+            runners::Mask::of(&batch.env).report(&mut report, cwd);
 
             let has_failed = report.has_any_failure() || exited_after_failure;
             (report, returns::find(&batch, &view, turn_began_at, has_failed).unwrap_or_default())

@@ -3,23 +3,44 @@
 The worker masks all that a batch reports.
 """
 
+import base64
 import functools
 import json
 import os
 import re
 import tempfile
 from typing import List
+from urllib.parse import quote, quote_plus, unquote, unquote_plus
 
 from _pytest import capture
 
 MIN_VALUE_CHARS = 8
+# A URL's password up to its first and its last `@`, a token in the place of its user, and a secret after its key.
+INNER_SECRETS = (
+    r"://[^:]*:(.*?)@",
+    r"://[^:]*:(.*)@",
+    r"://([^:/@]{16,})(?::[^@]*)?@",
+    r"""(?i)(?:pass|pwd|secret|token|key|sig|auth|cred)\w*=['"]?([^\s;&?#'"]+)""",
+)
+
+
+def secrets_in(value: str) -> List[str]:
+    """The value, and the passwords and tokens within it, as given and decoded."""
+    inner = [secret for pattern in INNER_SECRETS for secret in re.findall(pattern, value)]
+    return [value, *inner, *map(unquote, inner), *map(unquote_plus, inner)]
+
+
+def spellings_of(secret: str) -> List[str]:
+    raw = os.fsencode(secret)
+    escaped = [secret.encode("unicode_escape").decode(), repr(raw)[2:-1], base64.b64encode(raw).decode()]
+    return [secret, *escaped, quote(raw), quote(raw, safe=""), quote_plus(raw)]
 
 
 def read_values() -> List[str]:
     names = json.loads(os.environ.get("HOLDFAST_VARIABLES", "{}")).get("names", ())
-    values = [os.environ.get(name, "") for name in names]
-    values += [password for value in values for password in re.findall(r"://[^:]*:(.*)@", value)]
-    return sorted((value for value in values if len(value) >= MIN_VALUE_CHARS), key=len, reverse=True)
+    secrets = [secret for name in names for secret in secrets_in(os.environ.get(name, ""))]
+    spellings = [text for secret in secrets if len(secret) >= MIN_VALUE_CHARS for text in spellings_of(secret)]
+    return sorted(dict.fromkeys(spellings), key=len, reverse=True)
 
 
 # Read before the project can change the environment. The longest comes first, because it may contain another.
@@ -36,6 +57,5 @@ def masked_name(nodeid: str) -> str:
     """Hides the values among a test's parameters. The rest of its name comes from the project's source."""
     function, bracket, parameters = nodeid.partition("[")
     for value in VALUES:
-        for spelling in value, value.encode("unicode_escape").decode():
-            parameters = parameters.replace(spelling, "***")
+        parameters = parameters.replace(value, "***")
     return function + bracket + parameters

@@ -9,13 +9,14 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::write::ZlibEncoder;
 use flate2::{Compression, Decompress, FlushDecompress};
 use std::io::Write;
+use std::path::Path;
 
 /// The largest record of a recording that is unpacked.
 const MAX_RECORD_BYTES: usize = 64 * 1024 * 1024;
 
 impl Mask {
-    /// Hides the values in every text of a report.
-    pub fn report(&self, report: &mut BatchReport) {
+    /// Hides the values in every text of the report of a batch that ran in `cwd`.
+    pub fn report(&self, report: &mut BatchReport, cwd: &Path) {
         if self.is_empty() {
             return;
         }
@@ -46,9 +47,10 @@ impl Mask {
         supplement.reads.names.retain(|name| self.text(name) == *name);
         supplement.fixtures.retain(|name, _| self.text(name) == *name);
         for file in &mut supplement.changed {
-            if let Some(name) = file.file_name().and_then(|name| name.to_str()) {
-                file.set_file_name(self.text(name));
-            }
+            // The client finds a file by the project's folder, which it has sent unmasked anyway.
+            let folder = file.ancestors().find(|above| cwd.starts_with(above)).unwrap_or(Path::new(""));
+            let below = file.strip_prefix(folder).unwrap_or(file);
+            *file = folder.join(self.text(&below.to_string_lossy()));
         }
 
         // What can't be read can't be masked. The controller then makes its reports from the verdicts.
@@ -173,11 +175,21 @@ mod tests {
     }
 
     #[test]
+    fn a_changed_file_is_masked_below_the_folder_of_the_run() {
+        let mut report = BatchReport::default();
+        report.supplement.changed = vec!["/hunter22/Jm4x/Q7pL+a2/out.txt".into()];
+
+        Mask::new(["hunter22", "Jm4x/Q7pL+a2"]).report(&mut report, Path::new("/hunter22/tests"));
+
+        assert_eq!(report.supplement.changed, [Path::new("/hunter22/***/out.txt")]);
+    }
+
+    #[test]
     fn a_recording_that_cannot_be_read_is_dropped() {
         let mut report = BatchReport::default();
         report.supplement.recording = vec![BASE64_STANDARD.encode("no zlib stream")];
 
-        Mask::new(["hunter22"]).report(&mut report);
+        Mask::new(["hunter22"]).report(&mut report, Path::new("/shop"));
 
         assert!(report.supplement.recording.is_empty() && report.supplement.is_truncated);
     }

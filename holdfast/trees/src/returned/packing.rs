@@ -1,31 +1,49 @@
 //! Reads the files that a batch wrote, and packs as many as the limits allow.
+//!
+//! The masked contents wait in an unnamed temporary file, so a batch takes a few pieces of memory whatever it returns.
 
 use super::find::{Written, WrittenFile};
 use super::manifest::{ListedFile, Manifest};
 use super::{MAX_BATCH_BYTES, MAX_FILE_BYTES, MAX_FILES, MAX_PATH_BYTES, PIECE_BYTES, Receipt};
 use pieces::PieceId;
 use program::units;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use tempfile::SpooledTempFile;
 
 /// How files in the formats zip, gzip, zstd, xz and bzip2 begin.
 const COMPRESSED_STARTS: [&[u8]; 5] = [b"PK\x03\x04", b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh"];
 
-/// The files of a batch, ready to be sent.
+/// Copies a name or a file, and hides its secrets.
+type Mask<'a> = &'a dyn Fn(&mut dyn Read, &mut dyn Write) -> io::Result<()>;
+
+/// The compressed pieces of a batch's files, each made when it is asked for. The manifest comes first, so that a transfer
+/// which breaks off still yields some files.
 #[derive(Debug)]
 pub struct Packed {
     pub receipt: Receipt,
-    /// The compressed pieces. The manifest comes first, so that a transfer which breaks off still yields some files.
-    pub pieces: Vec<(PieceId, Vec<u8>)>,
+    /// `None` once it has been handed out.
+    manifest: Option<Vec<u8>>,
+    contents: SpooledTempFile,
 }
 
-/// Packs the files. The name and the whole content of each pass through `mask`, and only its results leave the worker.
-pub fn pack(written: &Written, mask: impl Fn(Vec<u8>) -> Vec<u8>) -> io::Result<Packed> {
+impl Iterator for Packed {
+    type Item = io::Result<(PieceId, Vec<u8>)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let content = self.manifest.take().map(Ok).or_else(|| next_piece(&mut self.contents).transpose())?;
+        Some(content.and_then(|content| Ok((PieceId::of(&content), pieces::pack(&content)?))))
+    }
+}
+
+/// Packs the files. The name and the content of each pass through `mask`, and only its results leave the worker.
+pub fn pack(written: &Written, mask: Mask) -> io::Result<Packed> {
     let mut receipt = Receipt::default();
     let mut manifest = Manifest::default();
-    let mut joined = Vec::new();
+    let mut contents = SpooledTempFile::new(PIECE_BYTES);
 
     for file in &written.files {
-        let name = mask(file.path.as_os_str().as_encoded_bytes().to_vec());
+        let mut name = Vec::new();
+        mask(&mut file.path.to_string_lossy().as_bytes(), &mut name)?;
         let mut path = String::from_utf8_lossy(&name).into_owned();
         if path.len() > MAX_PATH_BYTES {
             path = path.chars().take(MAX_PATH_BYTES / 4).collect();
@@ -33,60 +51,69 @@ pub fn pack(written: &Written, mask: impl Fn(Vec<u8>) -> Vec<u8>) -> io::Result<
             continue;
         }
 
-        match read(written, file, &receipt, &mask) {
-            Ok(content) => {
-                let bytes = content.len() as u64;
-                joined.extend_from_slice(&content);
+        match append(written, file, &receipt, mask, &mut contents) {
+            Ok(bytes) => {
                 receipt.bytes += bytes;
                 receipt.files.add(path.clone());
                 manifest.files.push(ListedFile { path, bytes });
             }
-            Err(why) => receipt.left_out.add(format!("{path} ({why})")),
+            Err(why) => {
+                contents.set_len(receipt.bytes)?;
+                contents.seek(SeekFrom::End(0))?;
+                receipt.left_out.add(format!("{path} ({why})"));
+            }
         }
     }
     receipt.left_out.count += written.surplus;
     if manifest.files.is_empty() {
-        return Ok(Packed { receipt, pieces: Vec::new() });
+        return Ok(Packed { receipt, manifest: None, contents });
     }
 
-    let mut packed = Vec::new();
-    for content in joined.chunks(PIECE_BYTES) {
-        let id = PieceId::of(content);
-        manifest.pieces.push(id);
-        packed.push((id, pieces::pack(content)?));
+    contents.rewind()?;
+    while let Some(content) = next_piece(&mut contents)? {
+        manifest.pieces.push(PieceId::of(&content));
     }
+    contents.rewind()?;
 
     let encoded = manifest.encode().map_err(io::Error::other)?;
-    let id = PieceId::of(&encoded);
-    receipt.manifest = Some(id);
-    packed.insert(0, (id, pieces::pack(&encoded)?));
-    Ok(Packed { receipt, pieces: packed })
+    receipt.manifest = Some(PieceId::of(&encoded));
+    Ok(Packed { receipt, manifest: Some(encoded), contents })
 }
 
-/// Returns the masked content of a file, if it fits beside those in `receipt`.
-fn read(
+/// Appends the masked content of a file to `contents`, and returns its size. Fails unless it fits beside those in `receipt`.
+fn append(
     written: &Written,
     file: &WrittenFile,
     receipt: &Receipt,
-    mask: impl Fn(Vec<u8>) -> Vec<u8>,
-) -> io::Result<Vec<u8>> {
+    mask: Mask,
+    contents: &mut SpooledTempFile,
+) -> io::Result<u64> {
     let opened = written.open(file)?;
     let bytes = opened.metadata()?.len();
     check_room(bytes, receipt)?;
 
-    // The file may be a log that still grows. Masking can make it longer too.
-    let mut content = Vec::with_capacity(bytes as usize);
-    opened.take(bytes).read_to_end(&mut content)?;
-    let is_compressed = COMPRESSED_STARTS.iter().any(|start| content.starts_with(start));
+    // The file may be a log that still grows.
+    let mut reader = opened.take(bytes);
+    let mut beginning = Vec::new();
+    reader.by_ref().take(8).read_to_end(&mut beginning)?;
+    let is_compressed = COMPRESSED_STARTS.iter().any(|start| beginning.starts_with(start));
     if written.may_hold_secrets && is_compressed && file.is_unnamed {
         return Err(io::Error::other(
             "variables can't be masked in a compressed file; --bring-back returns it anyway",
         ));
     }
 
-    let content = mask(content);
-    check_room(content.len() as u64, receipt)?;
-    Ok(content)
+    // Masking can make a file longer.
+    mask(&mut beginning.as_slice().chain(reader), contents)?;
+    let masked_bytes = contents.stream_position()? - receipt.bytes;
+    check_room(masked_bytes, receipt)?;
+    Ok(masked_bytes)
+}
+
+fn next_piece(contents: &mut SpooledTempFile) -> io::Result<Option<Vec<u8>>> {
+    let mut piece = Vec::new();
+    contents.take(PIECE_BYTES as u64).read_to_end(&mut piece)?;
+    Ok((!piece.is_empty()).then_some(piece))
 }
 
 fn check_room(bytes: u64, receipt: &Receipt) -> io::Result<()> {

@@ -3,8 +3,8 @@ use super::*;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use std::collections::BTreeMap;
-use std::convert::identity;
 use std::fs;
+use std::io::{self, Read, Write};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -36,9 +36,13 @@ fn run_folder(project: &TempDir) -> RunFolder {
     RunFolder::new(project.path(), 1, "run-abcd")
 }
 
+fn unmasked(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<()> {
+    io::copy(from, to).map(drop)
+}
+
 /// The manifest and the contents of the other pieces, as a client gets them.
-fn receive(packed: &Packed) -> (Manifest, Vec<Option<Vec<u8>>>) {
-    let mut contents = packed.pieces.iter().map(|(id, packed)| pieces::unpack(*id, packed).unwrap());
+fn receive(packed: &mut Packed) -> (Manifest, Vec<Option<Vec<u8>>>) {
+    let mut contents = packed.map(Result::unwrap).map(|(id, packed)| pieces::unpack(id, &packed).unwrap());
     (Manifest::decode(&contents.next().unwrap()).unwrap(), contents.map(Some).collect())
 }
 
@@ -79,7 +83,7 @@ fn a_failure_returns_all_but_by_products_and_a_pass_only_what_is_named() {
     ];
     for (lines, has_failed, expected) in cases {
         let written = search_since(SystemTime::UNIX_EPOCH, &project, lines, has_failed);
-        assert_eq!(pack(&written, identity).unwrap().receipt.files.to_string(), expected, "{lines:?}");
+        assert_eq!(pack(&written, &unmasked).unwrap().receipt.files.to_string(), expected, "{lines:?}");
     }
 
     let later = SystemTime::now() + Duration::from_secs(1);
@@ -90,27 +94,46 @@ fn a_failure_returns_all_but_by_products_and_a_pass_only_what_is_named() {
 fn files_beyond_the_limits_are_named_and_counted() {
     let project = project_with(&["small"]);
     fs::File::create(project.path().join("video")).unwrap().set_len(MAX_FILE_BYTES + 1).unwrap();
-    let receipt = pack(&everything_in(&project), identity).unwrap().receipt;
+    let receipt = pack(&everything_in(&project), &unmasked).unwrap().receipt;
     assert_eq!(receipt.files.first, ["small"]);
     assert!(receipt.left_out.first[0].starts_with("video ("));
 
     for number in 0..MAX_FILES + 10 {
         fs::hard_link(project.path().join("small"), project.path().join(number.to_string())).unwrap();
     }
-    let packed = pack(&everything_in(&project), identity).unwrap();
-    assert_eq!(receive(&packed).0.files.len(), MAX_FILES);
+    let mut packed = pack(&everything_in(&project), &unmasked).unwrap();
+    assert_eq!(receive(&mut packed).0.files.len(), MAX_FILES);
     assert_eq!(packed.receipt.left_out.count, 12);
 }
 
 #[test]
 fn names_and_contents_pass_through_the_mask() {
     let project = project_with(&["name"]);
-    let packed = pack(&everything_in(&project), |bytes| bytes.to_ascii_uppercase()).unwrap();
+    let upper_case = |from: &mut dyn Read, to: &mut dyn Write| {
+        to.write_all(io::read_to_string(from)?.to_uppercase().as_bytes())
+    };
+    let mut packed = pack(&everything_in(&project), &upper_case).unwrap();
 
-    let (manifest, contents) = receive(&packed);
+    let (manifest, contents) = receive(&mut packed);
     assert_eq!(packed.receipt.files.first, ["NAME"]);
     assert_eq!(manifest.files[0].path, "NAME");
     assert_eq!(contents, [Some(b"ORIGINAL".to_vec())]);
+}
+
+#[test]
+fn a_file_that_breaks_off_leaves_nothing_among_the_others() {
+    let project = project_with(&["a", "c"]);
+    fs::write(project.path().join("b"), "breaking").unwrap();
+    let breaking = |from: &mut dyn Read, to: &mut dyn Write| {
+        let text = io::read_to_string(from)?;
+        to.write_all(text.as_bytes())?;
+        if text == "breaking" { Err(io::Error::other("broke off")) } else { Ok(()) }
+    };
+
+    let mut packed = pack(&everything_in(&project), &breaking).unwrap();
+
+    assert_eq!(packed.receipt.left_out.first, ["b (broke off)"]);
+    assert_eq!(receive(&mut packed).1, [Some(b"originaloriginal".to_vec())]);
 }
 
 #[test]
@@ -169,7 +192,7 @@ proptest! {
             let content = [number as u8, 7, 8].repeat(size / 3 + 1);
             fs::write(worker.path().join(number.to_string()), &content[..*size]).unwrap();
         }
-        let (manifest, mut contents) = receive(&pack(&everything_in(&worker), identity).unwrap());
+        let (manifest, mut contents) = receive(&mut pack(&everything_in(&worker), &unmasked).unwrap());
         let has_loss = contents.get_mut(lost_piece).and_then(Option::take).is_some();
 
         let client = project_with(&[]);
@@ -210,7 +233,7 @@ proptest! {
     #[test]
     fn a_changed_manifest_is_refused_or_accounts_for_every_file(at in 0..12_usize, byte: u8) {
         let project = project_with(&["a", "b/c"]);
-        let (manifest, contents) = receive(&pack(&everything_in(&project), identity).unwrap());
+        let (manifest, contents) = receive(&mut pack(&everything_in(&project), &unmasked).unwrap());
         let mut encoded = manifest.encode().unwrap();
         encoded[at] = byte;
 
