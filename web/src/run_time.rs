@@ -70,7 +70,10 @@ pub struct WaterfallLane {
 #[derive(Debug, Clone)]
 pub struct WaterfallBar {
     pub title: String,
+    /// The text on the bar; empty if it is too narrow for one.
+    pub label: String,
     pub is_critical: bool,
+    pub start: String,
     /// Where the bar ends. A line there parts it from the next.
     pub end: String,
     pub blocks: Vec<Block>,

@@ -66,7 +66,7 @@ pub use history::Slice;
 pub use query::ResultFilter;
 pub use ranges::Ranges;
 pub use retention::{AgeLimit, Retention};
-pub use run_work::{BatchVerdicts, LATE_MS, LateResult, MAX_RUN_ATTEMPTS, RunAttempt, RunWork};
+pub use run_work::{BatchVerdicts, LATE_MS, LateResult, MAX_RUN_ATTEMPTS, Pause, RunAttempt, RunWork};
 pub use runs::{HistoryFilter, HistoryOrder, OutcomeFilter, TestFilter, TestOrder};
 pub use salvage::Bookmark;
 pub use schema::SCHEMA_VERSION;

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 pub const MAX_RUN_ATTEMPTS: u64 = 50_000;
 /// A result that reaches the cluster this much later than its task could have ended was held up by an outage.
 pub const LATE_MS: i64 = 1_000;
-/// The most late results that are read, the latest first.
-const MAX_LATE_RESULTS: usize = 10_000;
+/// The most late results that are read, and the most pauses. The longest come first.
+const MAX_PERIODS: usize = 10_000;
 /// How much of a test's name is read.
 const NAME_CHARS: usize = 200;
 
@@ -33,6 +33,18 @@ pub struct RunWork {
     pub worker_joined_ms: Option<i64>,
     /// The results of any task that were late while the run lasted.
     pub late_results: Vec<LateResult>,
+    /// The maintenance and the holds that overlap the run.
+    pub pauses: Vec<Pause>,
+}
+
+/// A period in which a worker was held, or the cluster was in maintenance.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pause {
+    /// `None` for maintenance.
+    pub worker_id: Option<String>,
+    pub from_ms: i64,
+    /// `i64::MAX` while it lasts.
+    pub to_ms: i64,
 }
 
 /// One attempt at a task of a run.
@@ -96,7 +108,8 @@ impl Store {
     pub fn run_work(&self, run: &RunRecord) -> Result<RunWork, StoreError> {
         self.on_own_connection(|connection| {
             let extent = read_extent(connection, run.run)?;
-            let mut work = RunWork { tasks: extent.tasks, ..RunWork::default() };
+            let mut work =
+                RunWork { tasks: extent.tasks, pauses: read_pauses(connection, run)?, ..RunWork::default() };
             if extent.tasks == 0 {
                 return Ok(work);
             }
@@ -201,6 +214,29 @@ fn parse_attempt(row: &duckdb::Row) -> duckdb::Result<RunAttempt> {
     })
 }
 
+/// Each pause lasts until the next of these events about its worker. Those of maintenance are about none.
+fn read_pauses(connection: &Connection, run: &RunRecord) -> Result<Vec<Pause>, StoreError> {
+    const BEGINNINGS: &str = "'maintenance_enabled', 'worker_held'";
+    const ENDS: &str =
+        "'maintenance_disabled', 'worker_released', 'worker_stopped', 'worker_lost', 'worker_forgotten'";
+    let started_ms = run.started_at.as_millisecond();
+    let ended_ms = run.finished_at.map_or(i64::MAX, |at| at.as_millisecond());
+
+    let sql = format!(
+        "SELECT nullif(subject, ''), from_ms, to_ms FROM (
+             SELECT subject, kind, epoch_ms(happened_at) AS from_ms,
+                 lead(epoch_ms(happened_at), 1, {}) OVER (PARTITION BY subject ORDER BY log_index, place) AS to_ms
+             FROM events WHERE kind IN ({BEGINNINGS}, {ENDS})
+                 AND subject IN (SELECT subject FROM events WHERE kind IN ({BEGINNINGS}))
+         ) WHERE kind IN ({BEGINNINGS}) AND to_ms > {started_ms} AND from_ms < {ended_ms}
+         ORDER BY to_ms - from_ms DESC LIMIT {MAX_PERIODS}",
+        i64::MAX
+    );
+    all(connection, &sql, |row| {
+        Ok(Pause { worker_id: row.get(0)?, from_ms: row.get(1)?, to_ms: row.get(2)? })
+    })
+}
+
 /// Finds the results that arrived late. Each clock is compared only with itself: the leader's says how long the task was
 /// out, and the worker's how long it ran.
 fn read_late_results(
@@ -220,7 +256,7 @@ fn read_late_results(
          FROM (SELECT seq, log_index, finished_at FROM results WHERE {since_start}{until_end}) r
          JOIN (SELECT * FROM attempts WHERE {since_start} AND started_at IS NOT NULL) a
              ON a.seq = r.seq AND a.log_index = r.log_index
-         WHERE accepted - due >= {LATE_MS} ORDER BY accepted - due DESC LIMIT {MAX_LATE_RESULTS}"
+         WHERE accepted - due >= {LATE_MS} ORDER BY accepted - due DESC LIMIT {MAX_PERIODS}"
     );
     all(connection, &sql, |row| {
         Ok(LateResult { worker_id: row.get(0)?, from_ms: row.get(1)?, to_ms: row.get(2)? })

@@ -238,8 +238,14 @@ async fn run_errand(transfer: Transfer<'_>, errand: &Errand) -> Option<AttemptRe
     // The runner may have ended long ago, and its folder may have gone to another run since.
     let (mut report, mut written) = teardown.unwrap_or_default();
     written.files.must_be_unchanged = true;
+    let returning_since = Instant::now();
     report.supplement.returned = transfer.send(written).await;
-    spawn_blocking(move || attempt_report(report, None)).await.ok()
+
+    let mut resources = BTreeMap::new();
+    let fixtures = &report.supplement.fixtures;
+    Phases { preparing: Duration::ZERO, fixtures, returning: returning_since.elapsed() }
+        .add_to(&mut resources);
+    spawn_blocking(move || attempt_report(report, Some(resources))).await.ok()
 }
 
 impl<'a> Batch<'a> {

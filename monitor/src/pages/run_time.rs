@@ -4,7 +4,7 @@ use super::PageModel;
 use super::cluster_lookup::{ClusterLookup, LookupFailure};
 use super::format::{LOCAL, counted, grouped, query};
 use crate::incidents::IncidentRecord;
-use api::timeline::{LaneBar, Part, PathStretch, RunTimeline};
+use api::timeline::{LaneBar, Part, PathStretch, RunTimeline, WaitReason};
 use program::units::Span;
 use triage::evidence::report::shorten;
 use web::run_time::{Block, FleetArea, IncidentBand, PartRow, RunTime, WaterfallBar, WaterfallLane};
@@ -20,6 +20,8 @@ const MIN_BLOCK_PERCENT: f64 = 0.05;
 const MIN_BAND_PERCENT: f64 = 0.4;
 /// A narrower block of the critical path has no room for its name.
 const MIN_LABELLED_PERCENT: f64 = 15.0;
+/// The width that a character of a bar's label takes, in percent of a narrow window's waterfall.
+const CHAR_PERCENT: f64 = 1.1;
 /// A worker's name of this length fits beside its lane on a phone.
 const SHORT_NAME_BYTES: usize = 11;
 /// The round distances between ticks, in seconds.
@@ -50,18 +52,19 @@ pub fn section(
     };
 
     let scale = Scale { seconds: timeline.seconds.max(0.001) };
-    let part_row = |(part, seconds): (&Part, &f64)| PartRow {
+    let part_row = |(part, reason, seconds): (Part, Option<WaitReason>, f64)| PartRow {
         class: part.as_str(),
-        name: program::capital(part.title()),
-        took: Span(*seconds).to_string(),
-        share: format!("{:.0} %", scale.percent(*seconds)),
+        name: program::capital(part.title_with(reason)),
+        took: Span(seconds).to_string(),
+        share: format!("{:.0} %", scale.percent(seconds)),
     };
-    let is_listed = |(_, seconds): &(&Part, &f64)| scale.percent(**seconds) >= MIN_LISTED_PERCENT;
+    let mut shares = timeline.shares();
+    shares.retain(|(_, _, seconds)| scale.percent(*seconds) >= MIN_LISTED_PERCENT);
     let has_hidden_slots = timeline.slots as usize > timeline.lanes.len();
 
     RunTime {
         summary: shorten(&timeline.summary, 400),
-        parts: timeline.parts.iter().filter(is_listed).map(part_row).collect(),
+        parts: shares.into_iter().map(part_row).collect(),
         ticks: scale.ticks(),
         path: timeline.path.iter().map(|stretch| scale.path_block(stretch)).collect(),
         incidents: incidents.iter().rev().map(|record| band(model, record, timeline, scale)).collect(),
@@ -111,7 +114,7 @@ impl Scale {
     }
 
     fn path_block(self, stretch: &PathStretch) -> Block {
-        let name = program::capital(stretch.part.title());
+        let name = program::capital(stretch.part.title_with(stretch.reason));
         let has_room = self.percent(stretch.seconds) >= MIN_LABELLED_PERCENT;
         Block {
             title: format!("{name}: {}", Span(stretch.seconds)),
@@ -157,10 +160,17 @@ fn bar(bar: &LaneBar, scale: Scale) -> WaterfallBar {
     };
     let tests = if bar.tests > 0 { format!("{}, ", counted(bar.tests, "test")) } else { String::new() };
 
+    // The label says as much as the bar has room for.
+    let content = if bar.tests > 0 { counted(bar.tests, "test") } else { what.clone() };
+    let labels = [format!("{content}, {}", Span(seconds)), content, Span(seconds).to_string()];
+    let fits = |label: &String| (label.chars().count() + 1) as f64 * CHAR_PERCENT <= scale.percent(seconds);
+
     let visible = bar.stretches.iter().filter(|stretch| scale.percent(stretch.seconds) >= MIN_BLOCK_PERCENT);
     WaterfallBar {
         title: format!("{what}: {tests}{}", Span(seconds)),
+        label: labels.into_iter().find(fits).unwrap_or_default(),
         is_critical: bar.is_critical,
+        start: scale.position(bar.stretches.first().map_or(0.0, |first| first.from)),
         end: scale.position(bar.stretches.last().map_or(0.0, |last| last.from + last.seconds)),
         blocks: visible.map(|stretch| scale.block(stretch)).collect(),
     }

@@ -2,10 +2,10 @@
 
 use super::path::CriticalPath;
 use super::work::Work;
-use super::{seconds, totals};
+use super::{seconds, totals, waits};
 use api::name::one_line;
 use api::run::{RunRecord, RunState};
-use api::timeline::{FIXTURE_PREFIX, Part, Speedup};
+use api::timeline::{FIXTURE_PREFIX, LARGEST_GROUP_LABEL, Part, Speedup, WaitReason};
 use program::units::Span;
 use std::collections::BTreeMap;
 
@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 const NEARLY_AS_LONG: f64 = 0.75;
 /// More workers help only if those that took part were busy for this share of the time.
 const WELL_USED: f64 = 0.6;
+/// A group decides the run's time if it has this share of the tests on the critical path.
+const MOSTLY_ONE_GROUP: f64 = 0.75;
 /// The most characters of a name in the sentence.
 const NAME_CHARS: usize = 120;
 /// The parts in which a worker runs a task.
@@ -34,7 +36,9 @@ struct Evidence<'a> {
     /// How many slots took part.
     slots: usize,
     is_running: bool,
-    has_tests: bool,
+    tests: u64,
+    /// How many of the tests have to run one after the other.
+    largest_group: u64,
 }
 
 /// Returns the advice for a run whose attempts `works` ran in this many slots.
@@ -46,7 +50,13 @@ pub(super) fn advise(run: &RunRecord, works: &[Work], path: &CriticalPath, slots
         parts: totals(&path.steps),
         slots,
         is_running: run.state == RunState::Running,
-        has_tests: run.spec.tests > 0,
+        tests: run.spec.tests.into(),
+        largest_group: run
+            .spec
+            .labels
+            .get(LARGEST_GROUP_LABEL)
+            .and_then(|count| count.parse().ok())
+            .unwrap_or(0),
     };
 
     match evidence.costliest() {
@@ -60,11 +70,7 @@ pub(super) fn advise(run: &RunRecord, works: &[Work], path: &CriticalPath, slots
             evidence.millis(Part::Sending) + evidence.millis(Part::Preparing),
             Some((Speedup::FewerFiles, "workers that keep their copy, or fewer files, would help")),
         ),
-        Part::Waiting => evidence.say(
-            "Waiting for a slot",
-            evidence.millis(Part::Waiting),
-            Some((Speedup::MoreWorkers, "more workers that suit this run would help")),
-        ),
+        Part::Waiting => evidence.about_waiting(),
         Part::Setup => evidence.about_setup(),
         Part::Tests => evidence.about_tests(),
         Part::Reruns => evidence.about_reruns(),
@@ -108,6 +114,26 @@ impl Evidence<'_> {
         }
     }
 
+    fn about_waiting(&self) -> Advice {
+        let waits = waits(&self.path.steps);
+        let for_slot_ms = self.millis(Part::Waiting) - waits.values().sum::<i64>();
+        let longest = waits.into_iter().max_by_key(|(_, millis)| *millis);
+
+        match longest.filter(|(_, millis)| *millis >= for_slot_ms) {
+            Some((reason, millis)) => {
+                let words = match reason {
+                    WaitReason::Maintenance => "no task starts until maintenance ends",
+                    _ => "they take tasks again once they are released",
+                };
+                self.say(&program::capital(reason.title()), millis, Some((Speedup::Resume, words)))
+            }
+            None => {
+                let help = (Speedup::MoreWorkers, "more workers that suit this run would help");
+                self.say("Waiting for a slot", for_slot_ms, Some(help))
+            }
+        }
+    }
+
     fn about_setup(&self) -> Advice {
         let mut fixtures: BTreeMap<&str, u64> = BTreeMap::new();
         for work in &self.critical {
@@ -140,7 +166,7 @@ impl Evidence<'_> {
         let tests_ms = self.millis(Part::Tests);
         let longest =
             self.critical.iter().filter_map(|work| longest_unit(work)).max_by_key(|(_, millis)| *millis);
-        let (one, all) = if self.has_tests { ("The test", "The tests") } else { ("The task", "The tasks") };
+        let (one, all) = if self.tests > 0 { ("The test", "The tests") } else { ("The task", "The tasks") };
 
         if let Some((name, millis)) = longest
             && 2 * millis > tests_ms
@@ -149,9 +175,21 @@ impl Evidence<'_> {
             return self.say(&what, millis, Some((Speedup::SplitTest, "splitting it would help most")));
         }
 
-        let could_share = self.slots > 1 || self.path.has_own_queue;
-        let help = (Speedup::MoreWorkers, "its slots were busy, so more workers would help");
-        self.say(all, tests_ms, (could_share && self.are_slots_well_used()).then_some(help))
+        let is_one_group = self.largest_group > 1 && self.largest_group == self.tests;
+        let could_share = !is_one_group && (self.slots > 1 || self.path.has_own_queue);
+        if could_share && self.are_slots_well_used() {
+            let help = (Speedup::MoreWorkers, "its slots were busy, so more workers would help");
+            return self.say(all, tests_ms, Some(help));
+        }
+
+        let on_path: u64 = self.critical.iter().map(|work| work.attempt.verdicts.count).sum();
+        let share_of_group = self.largest_group as f64 / on_path as f64;
+        if is_one_group || (MOSTLY_ONE_GROUP..=1.0).contains(&share_of_group) {
+            let what =
+                format!("The tests, {} of which are a group that runs one at a time,", self.largest_group);
+            return self.say(&what, tests_ms, Some((Speedup::SplitGroup, "smaller groups would help")));
+        }
+        self.say(all, tests_ms, None)
     }
 
     /// Whether the average slot worked for most of the time in which the critical path did.

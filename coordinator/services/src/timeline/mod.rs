@@ -1,13 +1,14 @@
 //! PURE. Works out where a run's time went, from the attempts at its tasks.
 //!
 //! `work` divides each attempt into parts, `path` follows the chain of attempts and waits that ended last, `advice`
-//! says what cost the most, and `lanes` reduces the rest to a picture of bounded size.
+//! says what cost the most, `idleness` why nothing ran, and `lanes` reduces the rest to a picture of bounded size.
 //!
 //! Times are Unix milliseconds by the leader's clock. A worker's clock may be off, so it measures only durations.
 //!
 //! Invariant: the critical path covers the run without gap or overlap, whatever the clocks and the workers have said.
 
 mod advice;
+mod idleness;
 mod lanes;
 mod path;
 #[cfg(test)]
@@ -15,7 +16,7 @@ mod tests;
 mod work;
 
 use api::run::{RunRecord, RunState};
-use api::timeline::{Part, PathStretch, RunTimeline};
+use api::timeline::{Part, PathStretch, RunTimeline, WaitReason};
 use coordinator_store::{MAX_RUN_ATTEMPTS, RunWork};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,6 +30,7 @@ const PATH_WINDOWS: i64 = 24;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Step {
     part: Part,
+    reason: Option<WaitReason>,
     from_ms: i64,
     to_ms: i64,
 }
@@ -39,7 +41,10 @@ impl Step {
     }
 
     fn stretch(&self, began_ms: i64) -> PathStretch {
-        PathStretch::new(self.part, seconds(self.from_ms - began_ms), seconds(self.millis()))
+        let mut stretch =
+            PathStretch::new(self.part, seconds(self.from_ms - began_ms), seconds(self.millis()));
+        stretch.reason = self.reason;
+        stretch
     }
 }
 
@@ -52,7 +57,7 @@ fn in_a_row(from_ms: i64, lengths: impl IntoIterator<Item = (Part, i64)>) -> Vec
     let mut steps = Vec::new();
     let mut at_ms = from_ms;
     for (part, millis) in lengths.into_iter().filter(|(_, millis)| *millis > 0) {
-        steps.push(Step { part, from_ms: at_ms, to_ms: at_ms + millis });
+        steps.push(Step { part, reason: None, from_ms: at_ms, to_ms: at_ms + millis });
         at_ms += millis;
     }
     steps
@@ -65,6 +70,17 @@ fn totals<'a>(steps: impl IntoIterator<Item = &'a Step>) -> BTreeMap<Part, i64> 
         *totals.entry(step.part).or_default() += step.millis();
     }
     totals
+}
+
+/// The milliseconds of the waits that have a reason.
+fn waits(steps: &[Step]) -> BTreeMap<WaitReason, i64> {
+    let mut waits = BTreeMap::new();
+    for step in steps {
+        if let Some(reason) = step.reason {
+            *waits.entry(reason).or_default() += step.millis();
+        }
+    }
+    waits
 }
 
 /// The timeline of `run`. `stored` includes the attempts that are running, which end at `now_ms`.
@@ -91,6 +107,8 @@ pub fn timeline(run: &RunRecord, stored: &RunWork, now_ms: i64) -> RunTimeline {
     timeline.summary = advice.sentence;
     timeline.remedy = advice.remedy;
     timeline.parts = totals(&path.steps).into_iter().map(|(part, millis)| (part, seconds(millis))).collect();
+    timeline.waits =
+        waits(&path.steps).into_iter().map(|(reason, millis)| (reason, seconds(millis))).collect();
 
     let whole_run = began_ms..ended_ms;
     timeline.path = simplified(&path.steps, &whole_run).iter().map(|step| step.stretch(began_ms)).collect();
@@ -117,7 +135,8 @@ fn why_unaccountable(run: &RunRecord, stored: &RunWork) -> Option<String> {
 /// Joins neighbours of one part. If too many steps remain, those within each window of time are summed by part.
 fn simplified(steps: &[Step], whole_run: &Range<i64>) -> Vec<Step> {
     let join = |same: &[Step]| Step { to_ms: same[same.len() - 1].to_ms, ..same[0] };
-    let joined: Vec<Step> = steps.chunk_by(|a, b| a.part == b.part).map(join).collect();
+    let joined: Vec<Step> =
+        steps.chunk_by(|a, b| (a.part, a.reason) == (b.part, b.reason)).map(join).collect();
     if joined.len() <= MAX_PATH_STRETCHES {
         return joined;
     }
@@ -126,5 +145,9 @@ fn simplified(steps: &[Step], whole_run: &Range<i64>) -> Vec<Step> {
     let window_ms = (whole_run.end - whole_run.start) / PATH_WINDOWS + 1;
     let window = |step: &Step| (step.from_ms - whole_run.start) / window_ms;
     let share_a_window = |a: &Step, b: &Step| window(a) == window(b) && b.millis() < window_ms;
-    joined.chunk_by(share_a_window).flat_map(|steps| in_a_row(steps[0].from_ms, totals(steps))).collect()
+    let summed = |steps: &[Step]| match steps {
+        [only] => vec![*only],
+        _ => in_a_row(steps[0].from_ms, totals(steps)),
+    };
+    joined.chunk_by(share_a_window).flat_map(summed).collect()
 }

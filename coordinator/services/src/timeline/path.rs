@@ -4,9 +4,10 @@
 //! or the client had just submitted it, in answer to the last result. The path continues with that earlier attempt.
 
 use super::Step;
+use super::idleness::{Explanation, Idleness};
 use super::work::Work;
-use api::timeline::Part;
-use coordinator_store::{LateResult, RunWork};
+use api::timeline::{Part, WaitReason};
+use coordinator_store::RunWork;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -27,12 +28,13 @@ pub(super) fn critical(works: &[Work], stored: &RunWork, run: Range<i64>) -> Cri
     for (position, work) in works.iter().enumerate() {
         by_worker.entry(&work.attempt.worker_id).or_default().push(position);
     }
-    let mut walk = Walk::new(&stored.late_results, run.end);
+    let idleness = Idleness::of(stored);
+    let mut walk = Walk { path: CriticalPath::default(), at_ms: run.end, idleness: &idleness };
 
     // After the last attempt, tasks may still have been waiting, as in a run that was cancelled.
     let last_end_ms = works.last().map_or(run.start, |work| work.to_ms);
     if let Some(since_ms) = stored.unstarted_since_ms {
-        walk.back_to(since_ms.clamp(last_end_ms, run.end), Part::Waiting);
+        walk.idle_back_to(since_ms.clamp(last_end_ms, run.end), Part::Waiting, None);
     }
 
     let mut next = works.len().checked_sub(1);
@@ -41,7 +43,7 @@ pub(super) fn critical(works: &[Work], stored: &RunWork, run: Range<i64>) -> Cri
         walk.idle_back_to(work.to_ms, Part::Other, None);
         walk.path.works.push(position);
         for step in work.steps.iter().rev() {
-            walk.back_to(step.from_ms, step.part);
+            walk.back_to(step.from_ms, step.part, None);
         }
 
         // Only attempts that come earlier in the list are candidates, so the walk ends even if some took no time.
@@ -64,7 +66,7 @@ pub(super) fn critical(works: &[Work], stored: &RunWork, run: Range<i64>) -> Cri
     // A client that finds no worker may wait for one before it submits anything.
     if let Some(joined_ms) = stored.worker_joined_ms {
         walk.idle_back_to(joined_ms.max(run.start), Part::Other, None);
-        walk.back_to(run.start, Part::Waiting);
+        walk.idle_back_to(run.start, Part::Waiting, None);
     }
     walk.idle_back_to(run.start, Part::Other, None);
 
@@ -78,48 +80,34 @@ struct Walk<'a> {
     path: CriticalPath,
     /// Where the path begins so far.
     at_ms: i64,
-    /// The periods in which results were late, in order and without overlap: by worker, and under `None` of all workers.
-    outages: BTreeMap<Option<&'a str>, Vec<Range<i64>>>,
+    idleness: &'a Idleness<'a>,
 }
 
 impl<'a> Walk<'a> {
-    fn new(late_results: &'a [LateResult], end_ms: i64) -> Walk<'a> {
-        let mut sorted = Vec::from_iter(late_results);
-        sorted.sort_by_key(|late| late.from_ms);
-
-        let mut outages: BTreeMap<_, Vec<Range<i64>>> = BTreeMap::new();
-        for late in sorted {
-            for key in [None, Some(late.worker_id.as_str())] {
-                let periods = outages.entry(key).or_default();
-                match periods.last_mut() {
-                    Some(last) if late.from_ms <= last.end => last.end = last.end.max(late.to_ms),
-                    _ => periods.push(late.from_ms..late.to_ms),
-                }
-            }
-        }
-        Walk { path: CriticalPath::default(), at_ms: end_ms, outages }
-    }
-
     /// Extends the path back to `from_ms`, unless it reaches that far already.
-    fn back_to(&mut self, from_ms: i64, part: Part) {
+    fn back_to(&mut self, from_ms: i64, part: Part, reason: Option<WaitReason>) {
         if from_ms < self.at_ms {
-            self.path.steps.push(Step { part, from_ms, to_ms: self.at_ms });
+            self.path.steps.push(Step { part, reason, from_ms, to_ms: self.at_ms });
             self.at_ms = from_ms;
         }
     }
 
-    /// Like [`Self::back_to`], for a time in which nothing on the path ran. It counts as an outage while the results of
-    /// `worker` were late, or those of any worker if none is given.
+    /// Like [`Self::back_to`], for a time in which nothing on the path ran. It counts as `part` unless it has an explanation.
     fn idle_back_to(&mut self, from_ms: i64, part: Part, worker: Option<&'a str>) {
-        let periods = self.outages.get(&worker).map_or(&[][..], Vec::as_slice);
-        let begun = periods.partition_point(|period| period.start < self.at_ms);
-        let overlapping: Vec<Range<i64>> =
-            periods[..begun].iter().rev().take_while(|period| period.end > from_ms).cloned().collect();
+        self.explain_back_to(from_ms, part, &self.idleness.explanations(part, worker));
+    }
 
-        for period in overlapping {
-            self.back_to(period.end, part);
-            self.back_to(period.start.max(from_ms), Part::Outages);
+    /// The first explanation takes its periods, and leaves the gaps between them to the others.
+    fn explain_back_to(&mut self, from_ms: i64, part: Part, explanations: &[Explanation]) {
+        let Some((first, others)) = explanations.split_first() else {
+            return self.back_to(from_ms, part, None);
+        };
+
+        let begun = first.periods.partition_point(|period| period.start < self.at_ms);
+        for period in first.periods[..begun].iter().rev().take_while(|period| period.end > from_ms) {
+            self.explain_back_to(period.end, part, others);
+            self.back_to(period.start.max(from_ms), first.part, first.reason);
         }
-        self.back_to(from_ms, part);
+        self.explain_back_to(from_ms, part, others);
     }
 }

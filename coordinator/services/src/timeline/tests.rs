@@ -2,8 +2,8 @@
 
 use super::*;
 use api::task::AttemptOutcome;
-use api::timeline::{LEAD_IN_LABEL, Speedup};
-use coordinator_store::{BatchVerdicts, LateResult, RunAttempt};
+use api::timeline::{LARGEST_GROUP_LABEL, LEAD_IN_LABEL, Speedup};
+use coordinator_store::{BatchVerdicts, LateResult, Pause, RunAttempt};
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -56,6 +56,42 @@ fn a_wait_behind_other_work_calls_for_more_workers() {
     assert_eq!(parts(&found), [(Part::Waiting, 28.0), (Part::Tests, 5.0)]);
     assert_eq!(found.remedy, Some(Speedup::MoreWorkers));
     assert!(found.summary.starts_with("Waiting for a slot took 28 s of the run's 33 s"), "{}", found.summary);
+}
+
+#[test]
+fn a_wait_in_maintenance_or_for_a_held_worker_keeps_its_reason() {
+    for (worker, reason) in [
+        (None, Some(WaitReason::Maintenance)),
+        (Some("a"), Some(WaitReason::HeldWorkers)),
+        (Some("unsuited"), None),
+    ] {
+        let pause = Pause { worker_id: worker.map(str::to_owned), from_ms: -5_000, to_ms: 27_000 };
+        let stored = RunWork {
+            attempts: vec![batch(1, "a", 28_000..33_000)],
+            pauses: vec![pause],
+            ..RunWork::default()
+        };
+
+        let found = timeline(&run(33_000), &stored, 0);
+
+        assert_eq!(parts(&found), [(Part::Waiting, 28.0), (Part::Tests, 5.0)]);
+        assert_eq!(found.waits, reason.map(|reason| (reason, 27.0)).into_iter().collect());
+        assert_eq!(found.path[0].reason, reason);
+        assert_eq!(found.remedy, Some(reason.map_or(Speedup::MoreWorkers, |_| Speedup::Resume)));
+        assert_eq!(found.shares().iter().map(|(_, _, seconds)| seconds).sum::<f64>(), 33.0);
+    }
+}
+
+#[test]
+fn a_group_is_named_if_it_fills_the_critical_path() {
+    let stored =
+        RunWork { attempts: vec![batch(1, "a", 0..20_000), batch(2, "b", 0..1_000)], ..RunWork::default() };
+    for (largest_group, remedy) in [("10", Some(Speedup::SplitGroup)), ("2", None)] {
+        let mut run = run(20_000);
+        run.spec.labels.insert(LARGEST_GROUP_LABEL.to_owned(), largest_group.to_owned());
+
+        assert_eq!(timeline(&run, &stored, 0).remedy, remedy);
+    }
 }
 
 #[test]
@@ -233,8 +269,14 @@ proptest! {
             accepted_ms: is_last.then_some(times[2]),
             ..batch(seq, &worker.to_string(), times[3]..times[4])
         });
+        let pauses = late.iter().map(|(from_ms, millis)| Pause {
+            worker_id: (millis % 2 == 0).then(|| "0".into()),
+            from_ms: from_ms - 500,
+            to_ms: from_ms + 2 * millis,
+        });
+        let pauses = pauses.collect();
         let late = late.into_iter().map(|(from_ms, millis)| LateResult { worker_id: "0".into(), from_ms, to_ms: from_ms + millis });
-        let stored = RunWork { attempts: attempts.collect(), late_results: late.collect(), ..RunWork::default() };
+        let stored = RunWork { attempts: attempts.collect(), late_results: late.collect(), pauses, ..RunWork::default() };
 
         let found = timeline(&run(10_000), &stored, 0);
 

@@ -1,7 +1,7 @@
 //! Where a run's time went, for `holdfast runs show` and `runs compare`.
 
 use api::ErrorCode;
-use api::timeline::{Part, RunTimeline};
+use api::timeline::{Part, RunTimeline, WaitReason};
 use cli_base::print;
 use cli_base::style::{Palette, Tone};
 use client::Client;
@@ -31,9 +31,13 @@ pub async fn fetch(client: &Client, run: u64) -> Option<RunTimeline> {
 
 /// Prints the parts on one line, and the sentence about them on the next.
 pub fn show(timeline: &RunTimeline) {
-    let listed =
-        timeline.parts.iter().filter(|(_, seconds)| **seconds >= timeline.seconds * MIN_LISTED_SHARE);
-    let parts = Vec::from_iter(listed.map(|(part, seconds)| format!("{} {}", part.title(), Span(*seconds))));
+    let listed = timeline
+        .shares()
+        .into_iter()
+        .filter(|(_, _, seconds)| *seconds >= timeline.seconds * MIN_LISTED_SHARE);
+    let parts = Vec::from_iter(
+        listed.map(|(part, reason, seconds)| format!("{} {}", part.title_with(reason), Span(seconds))),
+    );
     if !parts.is_empty() {
         print::field("time", Tone::Plain, &parts.join(", "));
     }
@@ -52,12 +56,19 @@ pub struct TimeComparison {
 struct RunTime {
     seconds: f64,
     parts: BTreeMap<Part, f64>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    waits: BTreeMap<WaitReason, f64>,
     summary: String,
 }
 
 impl RunTime {
     fn of(timeline: RunTimeline) -> RunTime {
-        RunTime { seconds: timeline.seconds, parts: timeline.parts, summary: timeline.summary }
+        RunTime {
+            seconds: timeline.seconds,
+            parts: timeline.parts,
+            waits: timeline.waits,
+            summary: timeline.summary,
+        }
     }
 
     fn seconds_of(&self, part: Part) -> f64 {
@@ -84,7 +95,11 @@ impl TimeComparison {
                 let before = earlier.seconds_of(*part);
                 let now = later.seconds_of(*part);
                 if has_changed(before, now) {
-                    lines.push(format!("  {}   {}", part.title(), change(before, now)));
+                    // The total of a part includes the waits that were not for a slot.
+                    let has_reasons =
+                        *part == Part::Waiting && !(earlier.waits.is_empty() && later.waits.is_empty());
+                    let title = if has_reasons { part.as_str() } else { part.title() };
+                    lines.push(format!("  {title}   {}", change(before, now)));
                 }
             }
         }

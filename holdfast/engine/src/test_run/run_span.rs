@@ -63,12 +63,17 @@ impl RunSpan {
         let Ok(timeline) = client.with_deadline(FLUSH_LIMIT).get::<RunTimeline>(&path).await else { return };
 
         let mut offset = Duration::ZERO;
-        for (part, seconds) in timeline.parts.iter().filter(|(_, seconds)| **seconds > 0.0) {
+        for (part, reason, seconds) in timeline.shares() {
             let name = format!("run.{}", part.as_str());
-            let duration = Duration::try_from_secs_f64(*seconds).unwrap_or_default();
+            let duration = Duration::try_from_secs_f64(seconds).unwrap_or_default();
             let age = self.began.elapsed().saturating_sub(offset);
             let child = self.export.tracer().span_since(name, SpanKind::Internal, span.context().into(), age);
-            drop(child.map(|child| child.lasted(duration)));
+            if let Some(mut child) = child {
+                if let Some(reason) = reason {
+                    child.put("holdfast.wait.reason", reason.as_str());
+                }
+                drop(child.lasted(duration));
+            }
             offset = offset.saturating_add(duration);
         }
         span.put("holdfast.run.summary", timeline.summary);

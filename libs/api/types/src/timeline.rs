@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 /// The label of a run that says what its client did before it started the run. Its value is a JSON object with the
 /// seconds of each [`Part`], such as `{"collecting":1.2,"sending":0.1}`.
 pub const LEAD_IN_LABEL: &str = "seconds_before_start";
+/// The label of a run that has the number of tests in its largest group, which run one after the other.
+pub const LARGEST_GROUP_LABEL: &str = "largest_group";
 /// The resource that says how long a batch took to get the run's files.
 pub const PREPARING_MS: &str = "preparing_ms";
 /// The resource that says how long a batch took to return the files that its tests wrote.
@@ -78,6 +80,47 @@ impl Part {
             other => other.as_str(),
         }
     }
+
+    /// The name for people of a stretch that may have a reason.
+    pub fn title_with(self, reason: Option<WaitReason>) -> &'static str {
+        reason.map_or(self.title(), WaitReason::title)
+    }
+}
+
+/// Why a run has waited, other than for a slot that was in use.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum WaitReason {
+    /// The cluster was in maintenance.
+    Maintenance,
+    /// The worker that then ran the task was held. For a task that has not run, any worker was.
+    HeldWorkers,
+    /// A reason that a later release has added.
+    #[serde(other)]
+    Other,
+}
+
+impl WaitReason {
+    /// The name on the wire.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            WaitReason::Maintenance => "maintenance",
+            WaitReason::HeldWorkers => "held_workers",
+            WaitReason::Other => "other",
+        }
+    }
+
+    /// The name of the wait for people.
+    pub const fn title(self) -> &'static str {
+        match self {
+            WaitReason::Maintenance => "waiting in maintenance",
+            WaitReason::HeldWorkers => "waiting for held workers",
+            WaitReason::Other => "waiting",
+        }
+    }
 }
 
 impl RunRecord {
@@ -111,6 +154,10 @@ pub struct RunTimeline {
     /// tasks, or the history has lost some.
     #[schema(value_type = BTreeMap<String, f64>)]
     pub parts: BTreeMap<Part, f64>,
+    /// The seconds of the part `waiting` that have a reason. In the rest of it, tasks waited for a slot.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, f64>)]
+    pub waits: BTreeMap<WaitReason, f64>,
     /// A sentence that names what cost the most and what would help, or says why there are no parts.
     pub summary: String,
     /// What would make the run faster. Absent if the evidence shows nothing that would.
@@ -126,6 +173,21 @@ pub struct RunTimeline {
     pub slots: u32,
     /// The mean number of the run's tasks that were with workers, in each of 60 equal periods.
     pub running: Vec<f64>,
+}
+
+impl RunTimeline {
+    /// The seconds of each part, with those of [`Part::Waiting`] divided by their reason.
+    pub fn shares(&self) -> Vec<(Part, Option<WaitReason>, f64)> {
+        let mut shares = Vec::new();
+        for (&part, &seconds) in &self.parts {
+            let waits = self.waits.iter().filter(|_| part == Part::Waiting);
+            shares.push((part, None, seconds - waits.clone().map(|(_, seconds)| seconds).sum::<f64>()));
+            shares.extend(waits.map(|(reason, seconds)| (part, Some(*reason), *seconds)));
+        }
+        // The figures are whole milliseconds, so less than half of one is an error of rounding.
+        shares.retain(|(_, _, seconds)| *seconds > 0.0005);
+        shares
+    }
 }
 
 /// What would make a run faster.
@@ -147,6 +209,10 @@ pub enum Speedup {
     FixFailures,
     /// Fixing what cut the cluster or a worker off.
     FixOutage,
+    /// Ending the maintenance, or releasing the held workers.
+    Resume,
+    /// Smaller groups of tests that must run one after the other.
+    SplitGroup,
     /// A remedy that a later release has added.
     #[serde(other)]
     Other,
@@ -158,6 +224,9 @@ pub enum Speedup {
 pub struct PathStretch {
     /// What the time was spent on.
     pub part: Part,
+    /// The reason of a wait, unless it was for a slot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<WaitReason>,
     /// Where the stretch begins.
     pub from: f64,
     /// How long it is.
@@ -167,7 +236,7 @@ pub struct PathStretch {
 impl PathStretch {
     /// The stretch of `part` that begins at `from` and lasts for `seconds`.
     pub fn new(part: Part, from: f64, seconds: f64) -> PathStretch {
-        PathStretch { part, from, seconds }
+        PathStretch { part, reason: None, from, seconds }
     }
 }
 

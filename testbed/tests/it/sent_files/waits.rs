@@ -20,3 +20,20 @@ fn a_run_without_results_names_the_running_test() {
     expect_end(run, 0, &[]);
     assert_eq!(Vec::from_iter(activities.tasks.into_values()), ["waits.sh"]);
 }
+
+#[test]
+fn a_wait_for_a_held_worker_keeps_its_reason() {
+    let Some(mut team) = Team::with(1, &[("README", "")]) else { return };
+    team.add_worker("w1", Machine::Host, &[]);
+    team.expect("holdfast workers hold w1", 0, &[]);
+
+    let run = team.begin("echo true | holdfast submit --wait --cwd /");
+    team.expect(
+        "until holdfast tasks | grep -q pending; do sleep 0.1; done; holdfast workers release w1",
+        0,
+        &[],
+    );
+    expect_end(run, 0, &[]);
+
+    team.expect("holdfast runs show 1 --json", 0, &["\"held_workers\""]);
+}
