@@ -1,7 +1,7 @@
 //! Keeps this node's [`Outcomes`] up to date, whether or not it leads.
 
 use super::{Dispatch, attempts};
-use api::outcome::{RedProject, Setback, WorkerOutcomes};
+use api::outcome::{Outcome, RedProject, Scope, Setback, WorkerOutcomes};
 use api::past::{FailingTasks, WorkTrends};
 use coordinator_core::outcomes::{Outcomes, RunTotals, RunningTest};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -115,7 +115,11 @@ impl Dispatch {
         let setbacks = outcomes.setbacks(now_ms);
         let failing_tasks =
             outcomes.failing_tasks(now_ms, |demands| self.node().machine().count_workers_for(demands));
-        let workers = outcomes.by_worker(now_ms);
+        let mut workers = outcomes.by_worker(now_ms);
+        let of_workers = setbacks.iter().filter(|setback| setback.scope == Scope::Workers);
+        let of_tests =
+            of_workers.filter(|setback| matches!(setback.outcome, Outcome::Failed | Outcome::Overdue));
+        workers.worse_than_peers = of_tests.flat_map(|setback| setback.names.clone()).collect();
 
         let mut published = self.inner.outcomes.published.lock();
         published.setbacks = setbacks;

@@ -66,6 +66,8 @@ impl Outcome {
 pub struct WorkerOutcomes {
     /// The recent outcomes of each worker that has any, by worker id.
     pub workers: BTreeMap<String, RecentOutcomes>,
+    /// The workers on which tests fail more often or take longer than on their equals.
+    pub worse_than_peers: Vec<String>,
 }
 
 /// What became of a worker's last 32 attempts.

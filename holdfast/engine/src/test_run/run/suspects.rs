@@ -8,6 +8,7 @@
 
 use super::batch_queue::BatchQueue;
 use super::{MAX_NAMED_WORKERS, Run};
+use api::outcome::WorkerOutcomes;
 use api::work::Work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -40,6 +41,7 @@ impl Run<'_> {
 
         queue.report.find_outliers();
         self.ask_for_bad_workers(queue).await;
+        self.ask_for_outliers(queue).await;
 
         // The cluster needs a moment to judge the rerun that has just passed. Its answer decides on further reruns.
         while queue.report.has_outlier_in_doubt() && queue.suspects.waited < JUDGEMENT_PATIENCE {
@@ -59,6 +61,21 @@ impl Run<'_> {
         trusted.sort_by_key(|id| self.outdated_workers.contains(id));
         trusted.truncate(MAX_NAMED_WORKERS);
         queue.suspects.trusted = Some(trusted);
+    }
+
+    /// The cluster has compared the workers over many runs, so it may know an outlier by a single failure in this one.
+    async fn ask_for_outliers(&self, queue: &mut BatchQueue<'_>) {
+        let client = self.client.with_deadline(ASK_LIMIT);
+        let outcomes: WorkerOutcomes = client.get("/api/work/outcomes").await.unwrap_or_default();
+
+        // A slow worker is still better for a rerun than none.
+        let named = outcomes.worse_than_peers;
+        if self.workers.ids().iter().any(|id| !named.contains(id)) {
+            queue
+                .report
+                .outliers
+                .extend(named.into_iter().filter(|id| queue.suspects.with_failures.contains(id)));
+        }
     }
 
     async fn ask_for_bad_workers(&mut self, queue: &mut BatchQueue<'_>) {
