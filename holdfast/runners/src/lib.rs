@@ -20,6 +20,7 @@ pub mod checkout;
 mod command;
 mod command_list;
 mod context;
+mod counterexamples;
 mod failure;
 mod junit;
 mod mask;
@@ -34,6 +35,7 @@ mod pytest;
 pub mod python;
 mod result;
 pub mod secrets;
+mod skips;
 pub mod text;
 pub mod versions;
 
@@ -47,6 +49,7 @@ pub use pytest::{PAUSED, PID_FILE, RESUME};
 pub use result::{
     BatchReport, Preparation, PreparedFiles, Properties, Supplement, TestDetails, VariableReads, WorkerHost,
 };
+pub use skips::{Prerequisites, SkippedTests, skip_reason};
 
 use api::run::{BatchResult, Case, TestBatch, TestOutcome, TestResult};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -128,6 +131,10 @@ pub struct Listing {
     pub broken: Vec<CollectionError>,
     /// Files that are skipped as a whole, and why.
     pub skipped: Vec<(String, String)>,
+    /// The tests that a mark or a decorator skips on this machine. Only pytest reports them.
+    pub declared_skips: HashSet<String>,
+    /// Whether a plain run fails for a snapshot that no test uses, while a run in batches can't.
+    pub misses_unused_snapshots: bool,
     /// End the run after this many failures; 0 for no limit.
     pub max_failures: usize,
     /// Where the user's arguments want a JUnit file.
@@ -467,8 +474,9 @@ impl Runner {
     /// The verdicts of a batch whose process has ended or paused.
     pub fn read(self, batch: &TestBatch, folder: &Path, ended: &RunnerExit, view: &View) -> BatchReport {
         let mut supplement = Supplement { died_in: Some(Vec::new()), ..Supplement::default() };
+        let mut skip_clues = Vec::new();
         let mut result = match self {
-            Runner::Pytest => pytest::read(batch, folder, ended, &mut supplement),
+            Runner::Pytest => pytest::read(batch, folder, ended, &mut supplement, &mut skip_clues),
             Runner::Nextest => nextest::read(batch, folder, ended, &mut supplement),
             Runner::Cargo => cargo::read(batch, folder, ended, &mut supplement),
             Runner::Command => command::read(batch, folder, ended, view, &mut supplement),
@@ -477,7 +485,12 @@ impl Runner {
             result.output.clone_from(&ended.output);
         }
         supplement.unset = unset_variables(batch, &result);
-        BatchReport { result, supplement }
+        let all_verdicts = if supplement.verdicts.is_empty() { &result.tests } else { &supplement.verdicts };
+        supplement.skips = skips::of_batch(batch, all_verdicts, &skip_clues, view);
+
+        let mut report = BatchReport { result, supplement };
+        report.keep_counterexamples();
+        report
     }
 
     /// Returns the class and the name that a test has in the runner's own JUnit file. `case` comes from the test's

@@ -35,7 +35,7 @@ pub fn on_worker(runner: Runner, batch: &TestBatch, view: &View) -> Result<PathB
 
 /// Finds the program `named` at that path, else in the project's folders, else in `path`. The result is a path as the
 /// tests see it, and `view` says where the worker keeps that file.
-fn in_view(named: &str, cwd: &Path, path: Option<&OsStr>, view: &View) -> Option<PathBuf> {
+pub(crate) fn in_view(named: &str, cwd: &Path, path: Option<&OsStr>, view: &View) -> Option<PathBuf> {
     let named = Path::new(named);
     let name = named.file_name()?.to_str()?;
     let as_named = named.is_absolute().then(|| named.to_owned());

@@ -14,6 +14,7 @@ pub mod controller;
 
 use super::outcomes::conclude;
 use super::result::MAX_RESULT_BYTES;
+use super::skips::SkipClues;
 use super::{
     BatchContext, IdentityAndGroup, ListRequest, ListedTest, RunnerExit, Start, Supplement, environment,
     failed_command, last_lines, program,
@@ -50,6 +51,7 @@ const PLUGIN: &[(&str, &str)] = sources![
     "holdfast_plugin/reads.py",
     "holdfast_plugin/reports.py",
     "holdfast_plugin/sharing.py",
+    "holdfast_plugin/skips.py",
     "holdfast_plugin/wire.py"
 ];
 /// Bytes of a result that a recording leaves free: in all, and for each verdict besides its name.
@@ -87,7 +89,9 @@ enum BatchEvent {
     /// The running test has not failed, and now tears down fixtures that it shares with earlier tests.
     EndsScope(String),
     Ended(Option<TestResult>),
-    /// The seconds that shared fixtures took during the test that is about to end.
+    /// The test that is about to end was skipped.
+    Skipping(SkipClues),
+    /// The seconds that shared fixtures took during the test that is about to end, or after the last test.
     Fixtures(BTreeMap<String, f64>),
     Recorded(String),
     Read(crate::VariableReads),
@@ -260,11 +264,12 @@ pub fn has_begun(folder: &Path) -> bool {
 }
 
 /// The verdicts of a batch.
-pub fn read(
+pub(crate) fn read(
     batch: &TestBatch,
     folder: &Path,
     ended: &RunnerExit,
     supplement: &mut Supplement,
+    skip_clues: &mut Vec<SkipClues>,
 ) -> BatchResult {
     let mut tests = Vec::new();
     let mut failed = HashSet::new();
@@ -287,6 +292,7 @@ pub fn read(
                 failed.extend(verdict.outcome.is_bad().then(|| verdict.test.clone()));
                 tests.push(verdict);
             }
+            BatchEvent::Skipping(clues) => skip_clues.push(clues),
             BatchEvent::Fixtures(spent) => {
                 for (name, seconds) in spent {
                     *supplement.fixtures.entry(name).or_default() += seconds;
@@ -350,7 +356,7 @@ mod tests {
     use std::process::{Command, Stdio};
 
     fn read(batch: &TestBatch, folder: &Path, ended: &RunnerExit) -> BatchResult {
-        super::read(batch, folder, ended, &mut Supplement::default())
+        super::read(batch, folder, ended, &mut Supplement::default(), &mut Vec::new())
     }
 
     fn line(outcome: &str) -> String {

@@ -10,7 +10,7 @@ use api::run::{BatchResult, TestResult};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::Compression;
 use flate2::read::{ZlibDecoder, ZlibEncoder};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -27,6 +27,8 @@ const RESERVED_PLAIN_TEXT_BYTES: usize = 32 * 1024;
 const MAX_PLAIN_TEXT_BYTES: usize = 224 * 1024;
 /// The largest JSON of a supplement before compression.
 const MAX_UNPACKED_BYTES: usize = 64 * 1024 * 1024;
+/// Stands for a supplement that does not fit. It is no Base64, so the client knows that one is lost.
+const LOST_SUPPLEMENT: &str = "-";
 /// By how much a test's duration may exceed that of its batch. Runners round durations, some to whole seconds.
 const ROUNDING_SECONDS: f64 = 1.0;
 
@@ -76,6 +78,15 @@ pub struct Supplement {
     /// Tests whose failure must not be rerun, because a pass would prove nothing. For example, pytest blames the last
     /// test of a scope when another test's fixture fails in its teardown.
     pub no_rerun: Vec<String>,
+    /// Those of `no_rerun` that are property tests, and have found a counterexample.
+    pub counterexamples: Vec<String>,
+    /// The skipped tests, by reason.
+    pub skips: Vec<crate::SkippedTests>,
+    /// The entries that count as skipped because their report has no test.
+    pub empty_entries: Vec<String>,
+    /// Whether the worker has sent a supplement that can't be read. All other fields are then empty.
+    #[serde(skip)]
+    pub is_unreadable: bool,
     /// Why a test asked for the whole run to end.
     pub stop_reason: Option<String>,
     /// Whether the batch left tests to a later one on purpose, as when its result is full.
@@ -92,6 +103,7 @@ pub struct Supplement {
     /// Why the passes of a rerun don't count.
     pub doubt: Option<String>,
     /// Files of the project that changed while a failed batch ran.
+    #[serde(serialize_with = "lossy_paths")]
     pub changed: Vec<PathBuf>,
     /// Says which of the files that the batch wrote come back.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -135,6 +147,7 @@ pub struct WorkerHost {
     /// Whether the worker reports [`VariableReads`]. One of an earlier release does not.
     pub watches_variables: bool,
     /// The worker's home folder.
+    #[serde(serialize_with = "lossy_path")]
     pub home: Option<PathBuf>,
     /// The worker's versions of the programs that the client has asked about.
     pub versions: crate::versions::Versions,
@@ -204,6 +217,7 @@ impl BatchReport {
     /// the batch. A test that fakes the clock can make its runner report such a duration.
     pub fn set_duration(&mut self, seconds: f64) {
         self.result.duration_seconds = seconds;
+        self.supplement.fixtures.retain(|_, seconds| seconds.is_finite());
         for test in self.result.tests.iter_mut().chain(&mut self.supplement.verdicts) {
             if !test.seconds.is_finite() || test.seconds < 0.0 {
                 test.seconds = 0.0;
@@ -244,13 +258,14 @@ impl BatchReport {
     /// Reads a task's result. Without a readable supplement, the plain verdicts still count.
     pub fn decode(json: &str) -> Option<BatchReport> {
         let WireResult { result, supplement } = serde_json::from_str(json).ok()?;
-        Some(BatchReport { result, supplement: Supplement::unpack(&supplement).unwrap_or_default() })
+        let unread = || Supplement { is_unreadable: !supplement.is_empty(), ..Supplement::default() };
+        Some(BatchReport { result, supplement: Supplement::unpack(&supplement).unwrap_or_else(unread) })
     }
 }
 
 impl Supplement {
     /// Packs the supplement into fewer than `room` bytes, and leaves out as much as that requires. Returns an empty
-    /// string if the supplement is empty or can't be made to fit.
+    /// string if the supplement is empty.
     fn shrink_and_pack(mut self, room: usize) -> String {
         if self == Supplement::default() {
             return String::new();
@@ -278,7 +293,7 @@ impl Supplement {
         // As a last resort, drop the recording too.
         self.recording.clear();
         self.is_truncated = true;
-        self.pack(room).unwrap_or_default()
+        self.pack(room).unwrap_or_else(|| LOST_SUPPLEMENT.to_owned())
     }
 
     /// Packs the supplement as it is. Returns `None` if that takes `room` bytes or more.
@@ -304,6 +319,15 @@ impl Supplement {
         ZlibDecoder::new(&compressed[..]).take(MAX_UNPACKED_BYTES as u64).read_to_end(&mut json).ok()?;
         serde_json::from_slice(&json).ok()
     }
+}
+
+/// JSON has no place for a name that is not UTF-8, and one such name must not cost the whole supplement.
+fn lossy_paths<S: Serializer>(paths: &[PathBuf], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(paths.iter().map(|path| path.to_string_lossy()))
+}
+
+fn lossy_path<S: Serializer>(path: &Option<PathBuf>, serializer: S) -> Result<S::Ok, S::Error> {
+    path.as_ref().map(|path| path.to_string_lossy()).serialize(serializer)
 }
 
 /// The messages and outputs of `tests`.
@@ -370,6 +394,17 @@ mod tests {
             }
             assert!(received.supplement.verdicts[count - 1].output.as_ref().unwrap().len() > 4_000);
         }
+    }
+
+    #[test]
+    fn a_name_that_is_not_utf8_does_not_cost_the_supplement() {
+        let mut report = failures(1, "");
+        let name: &std::ffi::OsStr = std::os::unix::ffi::OsStrExt::from_bytes(b"caf\xe9");
+        report.supplement.changed = vec![name.into()];
+
+        let received = BatchReport::decode(report.encode().unwrap().get()).unwrap();
+
+        assert_eq!(received.supplement.changed, [PathBuf::from("caf\u{fffd}")]);
     }
 
     #[test]

@@ -93,8 +93,18 @@ pub fn of(snapshot: &Snapshot, more: &[PathBuf], mentioned: &[PathBuf]) -> Vec<D
     differences
 }
 
+/// Whether a file may hold credentials, or a folder of the user's own may: a tool's cache often has its token.
+pub fn may_hold_secrets(path: &Path) -> bool {
+    let home = std::env::home_dir().unwrap_or_default();
+    let is_hidden_in_home =
+        path.strip_prefix(home).is_ok_and(|below| below.to_string_lossy().starts_with('.'));
+    let mut entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    looks_secret(path)
+        || (is_hidden_in_home && (path.is_file() || entries.any(|entry| looks_secret(&entry.path()))))
+}
+
 /// Whether a file's name suggests that it holds credentials.
-pub fn looks_secret(path: &Path) -> bool {
+fn looks_secret(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     let mut words = name.split(|c: char| !c.is_alphanumeric()).map(|word| word.trim_end_matches('s'));
     words.any(|word| {

@@ -25,6 +25,8 @@ const NEVER_NEEDED: [&str; 9] = [
     "/.npm/",
     "/.holdfast-",
 ];
+/// Folders in which many programs keep their files. A test needs at most one program's.
+const SHARED_BY_PROGRAMS: [&str; 4] = [".cache", ".local", ".local/share", ".local/state"];
 
 /// What the texts of a run mention.
 pub struct Mentions<'a> {
@@ -59,7 +61,8 @@ impl<'a> Mentions<'a> {
     pub fn read(&mut self, message: &str, output: &str) {
         let names_git =
             message.split(|c: char| !c.is_alphanumeric()).any(|word| word.eq_ignore_ascii_case("git"));
-        if names_git || output.contains("not a git repository") {
+        let is_about_module = message.contains("could not import");
+        if (names_git && !is_about_module) || output.contains("not a git repository") {
             self.check_path(self.project.join(".git"));
         }
 
@@ -103,10 +106,9 @@ impl<'a> Mentions<'a> {
         let relative = homes.find_map(|other| on_worker.strip_prefix(other).ok())?;
         let path = without_dots(&home.join(relative));
 
-        let is_needed =
-            path.exists() && may_be_needed(&path, &self.user_folders) && !self.project.starts_with(&path);
+        let is_needed = path.exists() && may_be_needed(&path, &self.user_folders);
         let is_decided = self.snapshot.has(on_worker) || self.snapshot.excludes(&path);
-        if !is_needed || path == home || is_decided {
+        if !is_needed || is_decided {
             return None;
         }
         Some(Difference::InHome { path: whole_download(path), home })
@@ -151,7 +153,10 @@ fn user_folders(project: &Path) -> Vec<PathBuf> {
 /// because a worker has its own system files.
 fn may_be_needed(path: &Path, user_folders: &[PathBuf]) -> bool {
     let is_cache = NEVER_NEEDED.iter().any(|cache| path.to_string_lossy().contains(cache));
-    !is_cache && user_folders.iter().any(|folder| path.starts_with(folder))
+    let is_too_wide = user_folders.iter().any(|folder| {
+        folder.starts_with(path) || SHARED_BY_PROGRAMS.iter().any(|shared| folder.join(shared) == path)
+    });
+    !is_cache && !is_too_wide && user_folders.iter().any(|folder| path.starts_with(folder))
 }
 
 /// Returns the parts of `text` that could be paths: anything between quotes, and words with a slash or a dot.

@@ -5,10 +5,13 @@
 
 pub mod files;
 pub mod mentions;
+pub mod skips;
 pub mod variables;
 
+use crate::project::may_match_credentials;
 use cli_base::print;
 use std::path::{Path, PathBuf};
+use trees::Rules;
 
 /// The most differences of one kind that a run prints.
 const SHOWN_OF_ONE_KIND: usize = 6;
@@ -36,6 +39,11 @@ pub enum Difference {
         evidence: variables::Evidence,
     },
     Version(OtherVersion),
+    Skip(skips::SkippedThere),
+    /// A listed file without a test. In a plain run, its hooks would apply to the tests of other files.
+    EmptyFile(String),
+    /// See [`runners::Listing::misses_unused_snapshots`].
+    UnusedSnapshots,
 }
 
 /// A worker has another version of a program that runs the tests.
@@ -55,11 +63,18 @@ impl Difference {
     pub fn describe(&self, cwd: &Path) -> String {
         let word = |path: &Path| argument(&relative_to(cwd, path).to_string_lossy());
 
+        if let Some(path) = self.credentials(cwd) {
+            let path = argument(&path.to_string_lossy());
+            return print::name(&format!(
+                "{path} may hold your credentials, and was not sent: give the workers their own"
+            ));
+        }
+
         let line = match self {
             Difference::Files(group) => {
                 let given = argument(&group.argument(cwd));
                 let subject = match &group.paths[..] {
-                    [only] if files::looks_secret(only) => format!("{given}, which may hold secrets, was"),
+                    [only] if files::may_hold_secrets(only) => format!("{given}, which may hold secrets, was"),
                     [_] => format!("{given} was"),
                     few @ ([_, _] | [_, _, _]) => {
                         format!("{} were", Vec::from_iter(few.iter().map(|it| word(it))).join(", "))
@@ -78,10 +93,11 @@ impl Difference {
             }
 
             Difference::InHome { path, home } => {
+                let warning = if files::may_hold_secrets(path) { ", and yours may hold secrets" } else { "" };
                 let path = argument(&path.to_string_lossy());
                 let home = argument(&home.to_string_lossy());
                 format!(
-                    "the tests looked for {path} in a worker's home folder: pass --include {path} --env HOME={home}"
+                    "the tests looked for {path} in a worker's home folder{warning}: pass --include {path} --env HOME={home}"
                 )
             }
 
@@ -106,17 +122,62 @@ impl Difference {
                 };
                 format!("{program} is {here} here, and {there} on {worker}: {remedy}")
             }
+
+            Difference::Skip(skips::SkippedThere { reason, tests, worker, lacks }) => {
+                let first = tests.first().map_or("", String::as_str);
+                let others = match tests.len() {
+                    0 | 1 => String::new(),
+                    count => format!(" and {} more", print::grouped(count - 1)),
+                };
+                let why = match lacks {
+                    Some(what) => format!("and lacks {what}, unlike this machine"),
+                    None => "which would run here".to_owned(),
+                };
+                format!("{worker} skipped {first}{others} ({reason:?}), {why}: give the workers what is missing")
+            }
+
+            Difference::EmptyFile(file) => format!(
+                "{}, so its hooks reach only its own batch: load it in --run, and leave it out of --list",
+                skips::reason_of_empty(file)
+            ),
+
+            Difference::UnusedSnapshots => {
+                "this version of syrupy finds no unused snapshots in a parallel run: upgrade it to 5.5 or later, or do \
+                 without that check by giving pytest --snapshot-warn-unused"
+                    .to_owned()
+            }
         };
 
         print::name(&line)
     }
 
-    /// The option that accepts a difference of this kind.
-    fn accepting_option(&self) -> &'static str {
+    /// Returns the path of this difference if the settings would refuse to send it. No advice may then propose that.
+    pub fn credentials(&self, cwd: &Path) -> Option<&Path> {
+        let paths = match self {
+            Difference::Files(group) => &group.paths[..],
+            Difference::Link { target: path, .. } | Difference::InHome { path, .. } => {
+                std::slice::from_ref(path)
+            }
+            _ => &[],
+        };
+        let home = std::env::home_dir().unwrap_or_default();
+        let is_refused = |path: &&PathBuf| {
+            let from_home = Path::new("~").join(path.strip_prefix(&home).unwrap_or(path));
+            [from_home, relative_to(cwd, path)]
+                .iter()
+                .any(|form| may_match_credentials(&Rules::literal(form)))
+        };
+        paths.iter().find(is_refused).map(PathBuf::as_path)
+    }
+
+    /// The option that accepts a difference of this kind. `None` if its own line names one of the runner.
+    fn accepting_option(&self) -> Option<&'static str> {
         match self {
-            Difference::Variable { .. } => "--leave-env NAME",
-            Difference::Version(_) => "--any-version PROGRAM",
-            _ => "--exclude PATH",
+            Difference::Variable { .. } => Some("--leave-env NAME"),
+            Difference::Version(_) => Some("--any-version PROGRAM"),
+            Difference::Skip(_) | Difference::EmptyFile(_) => Some("--accept-skip REASON"),
+            Difference::UnusedSnapshots => None,
+            _ => Some("--exclude PATH"),
         }
     }
 }
@@ -147,16 +208,22 @@ pub fn paragraph(differences: &[Difference], cwd: &Path, settings_file: Option<&
         return None;
     }
 
-    let mut accepting = Vec::from_iter(differences.iter().map(Difference::accepting_option));
+    let mut accepting = Vec::from_iter(differences.iter().filter_map(Difference::accepting_option));
     accepting.dedup();
+    let found = format!(
+        "These differences from this machine can change a verdict:\n  {}",
+        lines(differences, cwd).join("\n  ")
+    );
+    if accepting.is_empty() {
+        return Some(found);
+    }
+
     let keeping = match settings_file {
         Some(file) => format!("Keep your decisions in {}", relative_to(cwd, file).display()),
         None => "`holdfast init` writes a file for your decisions".to_owned(),
     };
     Some(format!(
-        "These differences from this machine can change a verdict:\n  {}\n\
-         Options go before the runner's name. Accept a difference with {}.\n{keeping}.",
-        lines(differences, cwd).join("\n  "),
+        "{found}\nOptions go before the runner's name. Accept a difference with {}.\n{keeping}.",
         accepting.join(" or "),
     ))
 }

@@ -86,6 +86,9 @@ fn first_version(choice: Option<&RunnerChoice>, found: &[Difference], folder: &P
     let mut names = String::new();
     for difference in found {
         match difference {
+            _ if difference.credentials(folder).is_some() => {
+                files.push_str(&format!("    # {}\n", difference.describe(folder)))
+            }
             Difference::Files(group) => files.push_str(&pattern_line(group, folder)),
             Difference::Link { target, .. } => {
                 files.push_str(&pattern_line(&Group::single(target.clone()), folder))

@@ -5,6 +5,7 @@
 //! Invariant: the settings name no cluster and no token, so a checkout can't redirect a developer's login.
 
 pub mod init;
+mod misplaced;
 mod parse;
 
 use cli_base::{CliError, print};
@@ -14,6 +15,20 @@ use std::path::{Path, PathBuf};
 use trees::ProjectPatterns;
 
 pub const FILE_NAME: &str = "holdfast.toml";
+/// What holds credentials in a home folder.
+const CREDENTIALS: [&str; 11] = [
+    ".aws",
+    ".azure",
+    ".config",
+    ".docker",
+    ".git-credentials",
+    ".gnupg",
+    ".kube",
+    ".netrc",
+    ".npmrc",
+    ".pgpass",
+    ".ssh",
+];
 
 /// The settings of a project. Each list has the meaning of the option with the same name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +45,10 @@ pub struct Settings {
     pub any_version: Vec<String>,
     pub labels: Vec<(String, String)>,
     pub bring_back: Vec<String>,
+    pub accept_skips: Vec<String>,
     pub strict: bool,
+    pub reruns: Option<u8>,
+    pub fail_on_flaky: bool,
     /// Patterns for the branches that should always be green, besides the remote's default.
     pub main_branches: Option<Vec<String>>,
     /// The exclusions of the settings in the folders above. They still apply, because the whole project is sent.
@@ -43,6 +61,10 @@ impl Settings {
         let top = trees::project::top_of(cwd);
         let mut nearest: Option<Settings> = None;
         for folder in cwd.ancestors().take_while(|folder| folder.starts_with(&top)) {
+            if let Some(misplaced) = misplaced::find(folder) {
+                return Err(CliError::Usage(print::name(&misplaced)));
+            }
+
             let own = read(&folder.join(FILE_NAME), Format::Own)?;
             let in_pyproject = read(&folder.join("pyproject.toml"), Format::Pyproject)?;
             if own.is_some() && in_pyproject.is_some() {
@@ -72,6 +94,13 @@ impl Settings {
 /// Whether a pattern leaves the settings' folder. `.gitignore` can't say that, so it has the syntax of `--include`.
 pub fn leads_outside(pattern: &str) -> bool {
     pattern.starts_with("../") || pattern.starts_with("~/")
+}
+
+/// Whether a path or pattern that leads out of the project may match a developer's credentials.
+pub fn may_match_credentials(pattern: &str) -> bool {
+    let mut names = pattern.split('/').filter(|name| !["~", ".", "..", ""].contains(name));
+    let first = names.next().and_then(|name| glob::Pattern::new(name).ok());
+    leads_outside(pattern) && first.is_some_and(|first| CREDENTIALS.iter().any(|name| first.matches(name)))
 }
 
 /// Returns `None` if the file is missing, or has no settings of ours.

@@ -1,6 +1,6 @@
 //! PURE. Reads a project's settings from TOML. Each mistake gets its line and a suggestion.
 
-use super::{Settings, leads_outside};
+use super::{Settings, leads_outside, may_match_credentials};
 use crate::test_run::runner_choice::RunnerChoice;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -9,7 +9,7 @@ use trees::GitPatterns;
 pub(super) const PYPROJECT_TABLE: &str = "tool.holdfast";
 
 /// Each key, with an example of its value.
-const KEYS: [(&str, &str); 11] = [
+const KEYS: [(&str, &str); 14] = [
     ("runner", r#""pytest""#),
     ("arguments", r#"["tests", "-m", "not slow"]"#),
     ("include", r#"["*.mo"]"#),
@@ -19,26 +19,15 @@ const KEYS: [(&str, &str); 11] = [
     ("any-version", r#"["node"]"#),
     ("labels", r#"{ pool = "gpu" }"#),
     ("bring-back", r#"["coverage/"]"#),
+    ("accept-skips", r#"["needs a GPU"]"#),
     ("strict", "true"),
+    ("reruns", "0"),
+    ("fail-on-flaky", "true"),
     ("main-branches", r#"["main", "stable/*"]"#),
 ];
 /// Keys with which people may try to name a cluster or its credentials.
 const CLUSTER_KEYS: [&str; 7] =
     ["ca", "cluster", "coordinators", "monitor", "token", "token-file", "token_file"];
-/// What holds credentials in a home folder.
-const CREDENTIALS: [&str; 11] = [
-    ".aws",
-    ".azure",
-    ".config",
-    ".docker",
-    ".git-credentials",
-    ".gnupg",
-    ".kube",
-    ".netrc",
-    ".npmrc",
-    ".pgpass",
-    ".ssh",
-];
 
 /// The kind of file that holds the settings.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,7 +85,10 @@ pub(super) fn settings(text: &str, format: Format) -> Result<Option<Settings>, M
             "any-version" => settings.any_version = entry.list(check_program)?,
             "labels" => settings.labels = entry.labels()?,
             "bring-back" => settings.bring_back = entry.list(check_pattern)?,
-            "strict" => settings.strict = value.get_ref().as_bool().ok_or_else(|| entry.wrong_type(value))?,
+            "accept-skips" => settings.accept_skips = entry.list(check_reason)?,
+            "strict" => settings.strict = entry.flag()?,
+            "reruns" => settings.reruns = Some(entry.reruns()?),
+            "fail-on-flaky" => settings.fail_on_flaky = entry.flag()?,
             "main-branches" => settings.main_branches = Some(entry.list(check_branch_pattern)?),
             unknown => return Err(Mistake::at(text, key.span().start, explain_unknown_key(unknown))),
         }
@@ -129,6 +121,16 @@ impl Entry<'_> {
 
     fn string(&self, value: &Value<'_>) -> Result<String, Mistake> {
         value.get_ref().as_str().map(str::to_owned).ok_or_else(|| self.wrong_type(value))
+    }
+
+    fn flag(&self) -> Result<bool, Mistake> {
+        self.value.get_ref().as_bool().ok_or_else(|| self.wrong_type(self.value))
+    }
+
+    fn reruns(&self) -> Result<u8, Mistake> {
+        let count = self.value.get_ref().as_integer().ok_or_else(|| self.wrong_type(self.value))?;
+        let count = count.as_str().parse().ok().filter(|count| *count <= 1);
+        count.ok_or_else(|| self.mistake(self.value, "a test runs again at most once; write 0 or 1"))
     }
 
     /// Reads a list of strings, each of which must pass `check`.
@@ -216,10 +218,7 @@ fn explain_unknown_key(key: &str) -> String {
 
 /// One teammate's line must not upload everybody's credentials.
 fn check_included(pattern: &str) -> Result<(), String> {
-    let mut names = pattern.split('/').filter(|name| !["~", ".", "..", ""].contains(name));
-    let first = names.next().and_then(|name| glob::Pattern::new(name).ok());
-    if leads_outside(pattern) && first.is_some_and(|first| CREDENTIALS.iter().any(|name| first.matches(name)))
-    {
+    if may_match_credentials(pattern) {
         return Err(format!(
             "{pattern:?} may match a developer's credentials; to send your own, pass --include"
         ));
@@ -262,6 +261,13 @@ fn check_pattern(pattern: &str) -> Result<(), String> {
     }
 }
 
+fn check_reason(text: &str) -> Result<(), String> {
+    if text.trim().is_empty() {
+        return Err(format!("{text:?} would accept every skip; write a part of its reason"));
+    }
+    Ok(())
+}
+
 fn check_variable(given: &str) -> Result<(), String> {
     let name = given.split_once('=').map_or(given, |(name, _)| name);
     if name.starts_with("HOLDFAST_") {
@@ -300,7 +306,7 @@ mod tests {
     #[test]
     fn both_files_give_the_same_settings() {
         let own = settings(&every_key(), Format::Own).unwrap().unwrap();
-        assert!(own.strict);
+        assert!(own.strict && own.fail_on_flaky && own.reruns == Some(0));
         assert_eq!(own.labels, [("pool".to_owned(), "gpu".to_owned())]);
 
         let pyproject = format!("[project]\nname = 'shop'\n[tool.holdfast]\n{}", every_key());
@@ -325,6 +331,8 @@ mod tests {
             ("runner = 'pytest -x'", 1, "arguments = "),
             ("arguments = ['-x']", 1, "runner = "),
             ("strict = 'yes'", 1, "strict = true"),
+            ("reruns = 2", 1, "0 or 1"),
+            ("accept-skips = ['']", 1, "every skip"),
             ("main-branches = ['main, next']", 1, "matches no branch"),
             ("env = ['$URL']", 1, "DATABASE_URL"),
             ("[labels]\npool = 'a'\nstrict = true", 3, "move it above"),

@@ -13,6 +13,7 @@
 //! Invariant: every listed test appears in the result once, and none counts as passed unless its runner reported that.
 
 mod activities;
+mod exit_code;
 mod history;
 mod lead_in;
 pub mod origin;
@@ -48,7 +49,7 @@ use api::run::{
     RunRecord,
 };
 use api::task::MAX_PRIORITY;
-use api::timeline::{LEAD_IN_LABEL, Part};
+use api::timeline::{LARGEST_GROUP_LABEL, LEAD_IN_LABEL, Part};
 use cli_base::print::Stream;
 use cli_base::{CliError, ClusterArgs, pair, print};
 use history::History;
@@ -146,9 +147,12 @@ pub struct TestCommand {
     /// Exit with 1 if a test passed only at its second try.
     #[arg(long, conflicts_with = "detach")]
     fail_on_flaky: bool,
-    /// How often a failed test runs again: 1, or 0 to let every failure stand.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=1), value_name = "COUNT")]
-    reruns: u8,
+    /// Let flaky tests pass, although the project's settings say `fail-on-flaky = true`.
+    #[arg(long, conflicts_with = "fail_on_flaky")]
+    no_fail_on_flaky: bool,
+    /// How often a failed test runs again: 1 by default, or 0 to let every failure stand.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(0..=1), value_name = "COUNT")]
+    reruns: Option<u8>,
     /// `PYTHONHASHSEED` of the listing and of every batch, so that sets have one order in all of them.
     #[arg(skip)]
     hash_seed: Option<u32>,
@@ -816,6 +820,14 @@ fn run_labels(
     }
     if listing.max_failures > 0 {
         labels.insert(api::run::MAX_FAILURES_LABEL.to_owned(), listing.max_failures.to_string());
+    }
+
+    let mut group_sizes: BTreeMap<usize, usize> = BTreeMap::new();
+    for group in listing.tests.iter().filter_map(|listed| listing.lane_or_group_of(&listed.test)) {
+        *group_sizes.entry(group).or_default() += 1;
+    }
+    if let Some(largest) = group_sizes.into_values().max().filter(|size| *size > 1) {
+        labels.insert(LARGEST_GROUP_LABEL.to_owned(), largest.to_string());
     }
 
     // The client has read the files, and the workers have then prepared them.

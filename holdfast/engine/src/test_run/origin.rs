@@ -217,7 +217,9 @@ pub struct Origin {
     priority: Option<u8>,
     #[serde(default)]
     fail_on_flaky: bool,
-    /// `None` if an older client has started the run.
+    #[serde(default)]
+    no_fail_on_flaky: bool,
+    /// `None` if neither an option nor a setting has given it.
     #[serde(default)]
     reruns: Option<u8>,
     /// The run's `PYTHONHASHSEED`. With the same seed, sets have the same order, so pytest numbers their values as before.
@@ -256,7 +258,8 @@ impl Origin {
             project: command.project.clone(),
             priority: command.priority,
             fail_on_flaky: command.fail_on_flaky,
-            reruns: Some(command.reruns),
+            no_fail_on_flaky: command.no_fail_on_flaky,
+            reruns: command.reruns,
             hash_seed: command.hash_seed,
             files: command.files.clone(),
             no_send: command.no_send,
@@ -306,7 +309,8 @@ impl Origin {
             passed: Passed::default(),
             detach: false,
             fail_on_flaky: self.fail_on_flaky,
-            reruns: self.reruns.unwrap_or(1),
+            no_fail_on_flaky: self.no_fail_on_flaky,
+            reruns: self.reruns,
             hash_seed: self.hash_seed,
             fail_if_unplaceable: false,
             wait_for_workers: None,

@@ -12,23 +12,25 @@
 //!   from more than one batch.
 //! - A worker is *bad* if the cluster says so. All of its failures are rerun, and are *excused*: a test that passes its
 //!   rerun counts as passed instead of flaky.
-//! - A worker is an *outlier* if it failed many tests and most of its share, unlike the run's other workers. Its failures
-//!   are excused too, but get no additional reruns: only the cluster can tell it from a pool on which the commit breaks.
+//! - A worker is an *outlier* if it failed many tests and most of its share, unlike the run's other workers, or if the
+//!   cluster finds it worse than its equals. Its failures are excused too, but get no additional reruns, because it may be a
+//!   pool on which the commit breaks.
 //!
 //! While at most [`MAX_RERUNS`] tests have failed, all of them are rerun. Of more failures, only the first of each cause
 //! is rerun. If those reruns make a worker suspect, all of that worker's failures are rerun too.
 
 mod junit;
 
+use super::exit_code::Evidence;
 use super::run::RunOutcome;
 use super::undecided::Undecided;
 use crate::submit::screen::Counts;
 use api::run::{TestOutcome, TestResult};
+use cli_base::print;
 use cli_base::style::{Palette, Tone};
-use cli_base::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use runners::{
-    CollectionError, Conclusion, ListedTest, Listing, Properties, Runner, RunnerFailure, Supplement,
-    TestDetails,
+    BatchReport, CollectionError, Conclusion, ListedTest, Listing, Properties, Runner, RunnerFailure,
+    Supplement, TestDetails,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -44,6 +46,8 @@ const OUTLIER_FAILURES: usize = 10;
 const OUTLIER_FACTOR: usize = 4;
 /// The worker name shown for a test that no worker could run.
 const NOBODY: &str = "no worker";
+/// The most reasons for skips that are shown. The others are only counted.
+const SHOWN_SKIP_REASONS: usize = 5;
 /// The most failures that are printed with their output.
 const DETAILED_FAILURES: usize = 50;
 
@@ -152,6 +156,12 @@ pub struct Report {
     pub notes: BTreeSet<String>,
     /// A check that fails the run although no test failed, such as a coverage minimum.
     pub gate: Option<CollectionError>,
+    /// Why the run is not green even if its verdicts are.
+    doubt: Option<CollectionError>,
+    /// Whether a batch's supplement is lost, and with it the files that the batch has changed.
+    has_lost_supplement: bool,
+    /// The listed entries whose reports have no test.
+    pub empty_entries: BTreeSet<String>,
     /// pytest's own account of the run.
     pub conclusion: Option<Conclusion>,
 }
@@ -256,8 +266,40 @@ impl Report {
             runner_entry: None,
             notes: BTreeSet::new(),
             gate: None,
+            doubt: None,
+            has_lost_supplement: false,
+            empty_entries: BTreeSet::new(),
             conclusion: None,
         }
+    }
+
+    /// Returns false if the supplement of a batch is lost, and notes what follows from that.
+    ///
+    /// A worker of the first release has none. `is_expected` says that this one is known to send them.
+    pub fn check_supplement(&mut self, batch: &BatchReport, worker: &str, is_expected: bool) -> bool {
+        let is_lost =
+            batch.supplement.is_unreadable || (is_expected && batch.supplement == Supplement::default());
+        if !is_lost {
+            return true;
+        }
+
+        self.has_lost_supplement = true;
+        let what = format!("a part of a result from {worker} is lost");
+        self.notes.insert(format!(
+            "{what}, so no failed test was rerun: upgrade that worker if it is of an earlier release"
+        ));
+        if batch.has_any_failure() {
+            self.note_doubt(format!("{what}, and its batch has failed"));
+        }
+        false
+    }
+
+    fn note_doubt(&mut self, message: String) {
+        self.doubt.get_or_insert(CollectionError {
+            place: "evidence".to_owned(),
+            message,
+            output: String::new(),
+        });
     }
 
     /// Records the verdicts of a batch, and returns the lines to show to the user (see [`Self::record_verdict`]).
@@ -286,6 +328,13 @@ impl Report {
             self.details.extend(supplement.details);
             self.suites.extend(supplement.suites);
             self.exempt_from_rerun.extend(supplement.no_rerun);
+            self.note_empty_entries(supplement.empty_entries);
+            if !supplement.counterexamples.is_empty() {
+                self.notes.insert(
+                    "a test that has found a counterexample is not rerun, because it would try other inputs"
+                        .into(),
+                );
+            }
         }
 
         let mut lines = Vec::new();
@@ -300,6 +349,17 @@ impl Report {
             }
         }
         lines
+    }
+
+    fn note_empty_entries(&mut self, entries: Vec<String>) {
+        self.empty_entries.extend(entries);
+        if let Some(first) =
+            self.empty_entries.first().filter(|_| self.empty_entries.len() == self.order.len())
+        {
+            self.note_doubt(format!(
+                "--run found no test in anything that --list printed, such as {first:?}: make --list print what --run takes"
+            ));
+        }
     }
 
     /// Records that the runner itself has rerun a test, which therefore gets no further try.
@@ -448,6 +508,9 @@ impl Report {
 impl Report {
     /// Chooses the failed tests to rerun next. The list is empty if no further test gets a rerun.
     pub fn take_reruns(&mut self) -> Vec<String> {
+        if self.has_lost_supplement {
+            return Vec::new();
+        }
         let tests = self.choose_all_if_few_or_on_suspect();
         if tests.is_empty() { self.choose_one_of_each_cause() } else { tests }
     }
@@ -649,7 +712,7 @@ impl Report {
 
     /// Returns the checks that fail the run, whatever its tests say.
     pub fn gates(&self) -> impl Iterator<Item = &CollectionError> {
-        self.gate.iter().chain(self.refusal())
+        self.gate.iter().chain(self.refusal()).chain(&self.doubt)
     }
 
     /// Returns the number of [`Self::failures`].
@@ -707,10 +770,18 @@ impl Report {
 
     /// Whether every test has a verdict, and nothing fails the run.
     pub fn is_green(&self) -> bool {
-        let tally = self.tally();
-        tally.failed + tally.errors + tally.not_collected + tally.not_run == 0
-            && self.gates().next().is_none()
-            && !(self.fails_on_flaky && tally.flaky > 0)
+        self.evidence().exit_code(&RunOutcome::Complete) == 0
+    }
+
+    pub fn evidence(&self) -> Evidence {
+        Evidence {
+            tally: self.tally(),
+            has_definite_failure: self.has_definite_failure(),
+            has_failed_gate: self.gate.is_some(),
+            fails_on_flaky: self.fails_on_flaky,
+            is_refused: self.refusal().is_some(),
+            is_in_doubt: self.doubt.is_some(),
+        }
     }
 
     /// Whether any worker has reported a verdict or a failure of the runner.
@@ -793,6 +864,34 @@ impl Report {
         evidence.into_iter().map(|(worker, evidence)| format!("worker {worker} is suspected: {evidence}"))
     }
 
+    /// Returns a line for each of the most frequent reasons for which tests were skipped.
+    pub fn skip_lines(&self) -> Vec<String> {
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for skipped in
+            self.reported.values().filter(|reported| reported.result.outcome == TestOutcome::Skipped)
+        {
+            let reason = runners::skip_reason(skipped.result.message.as_deref().unwrap_or_default());
+            *counts.entry(reason).or_default() += 1;
+        }
+        counts.remove("");
+
+        let mut reasons = Vec::from_iter(counts);
+        reasons.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        let (shown, others) = reasons.split_at(reasons.len().min(SHOWN_SKIP_REASONS));
+        let line = |(reason, count): &(String, usize)| {
+            format!("skipped {}: {reason}", print::counted(*count, "test"))
+        };
+        let mut lines = Vec::from_iter(shown.iter().map(line));
+        if !others.is_empty() {
+            let tests = print::counted(others.iter().map(|(_, count)| count).sum(), "test");
+            lines.push(format!(
+                "skipped {tests} for {}, which --junit has",
+                print::counted(others.len(), "other reason")
+            ));
+        }
+        lines
+    }
+
     /// Returns the command that runs the failed tests again.
     ///
     /// In two cases, the command runs all tests instead. If the runner has failed, any test may have caused that. And if
@@ -808,7 +907,7 @@ impl Report {
         self.print_results(took, out);
         self.print_remarks();
         print_early_end(ended);
-        self.exit_code(ended)
+        self.evidence().exit_code(ended)
     }
 
     fn print_results(&self, took: Duration, out: fn(&str)) {
@@ -866,6 +965,9 @@ impl Report {
     }
 
     fn print_remarks(&self) {
+        for line in self.skip_lines() {
+            print::say(&print::visible(&line));
+        }
         if self.fails_on_flaky && self.running_tally.flaky > 0 {
             print::say("flaky tests fail this run (--fail-on-flaky)");
         }
@@ -877,21 +979,6 @@ impl Report {
         }
         for gate in self.gates() {
             print::say(&print::visible(&gate.message));
-        }
-    }
-
-    fn exit_code(&self, ended: &RunOutcome) -> u8 {
-        match ended {
-            _ if self.refusal().is_some() => EXIT_UNKNOWN,
-            RunOutcome::StoppedByTest(_) if self.failed() > 0 => EXIT_NOT_SO,
-            RunOutcome::NotRun(_) if self.has_definite_failure() => EXIT_NOT_SO,
-            RunOutcome::NotRun(_)
-            | RunOutcome::Signal(_)
-            | RunOutcome::Unknown(_)
-            | RunOutcome::StoppedByTest(_)
-            | RunOutcome::Cancelled(_) => EXIT_UNKNOWN,
-            RunOutcome::Complete if self.is_green() => 0,
-            RunOutcome::Complete | RunOutcome::EnoughFailures => EXIT_NOT_SO,
         }
     }
 }
@@ -932,6 +1019,7 @@ fn first_line(message: Option<&str>) -> &str {
 mod tests {
     use super::*;
     use api::run::Case;
+    use cli_base::EXIT_NOT_SO;
 
     fn result(test: &str, outcome: TestOutcome, message: &str) -> TestResult {
         TestResult {

@@ -35,6 +35,8 @@ pub struct SuiteFiles<'a> {
     pub variables: BTreeMap<String, String>,
     /// The files that stay here, and that only the runner knows of.
     pub left_behind: Vec<PathBuf>,
+    /// The files of settings that the runner has read.
+    pub runner_settings: Vec<PathBuf>,
     /// The file by which a worker recognizes that it shares the project's folder.
     proof: Option<Proof>,
     /// `None` until the files have been read.
@@ -79,6 +81,7 @@ impl<'a> SuiteFiles<'a> {
             environment,
             variables: BTreeMap::new(),
             left_behind: Vec::new(),
+            runner_settings: Vec::new(),
             proof: None,
             current: None,
             read_in: Duration::ZERO,
@@ -111,6 +114,7 @@ impl<'a> SuiteFiles<'a> {
 
     /// Adds the programs that were built for a listing.
     pub fn add_built(&mut self, listing: &mut Listing) {
+        self.runner_settings.clone_from(&listing.built.files);
         self.add_needs(std::mem::take(&mut listing.built));
     }
 

@@ -53,6 +53,7 @@ pub fn markdown(report: &Report, header: &RunHeader<'_>) -> String {
     let suspicions: Vec<String> = report.suspicions().collect();
     write_list(&mut text, "Suspected workers", suspicions.iter().map(String::as_str));
     write_list(&mut text, "Flaky", report.flaky());
+    write_list(&mut text, "Skipped", report.skip_lines().iter().map(String::as_str));
     write_list(&mut text, "Not collected", report.not_collected());
     text
 }

@@ -4,13 +4,14 @@ use super::TestCommand;
 use super::report::Report;
 use super::run::Observed;
 use super::suite_files::SuiteFiles;
+use crate::differences::files::Group;
 use crate::differences::mentions::Mentions;
 use crate::differences::{self, Difference, OtherVersion, variables};
-use clap::builder::PossibleValuesParser;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use cli_base::print;
 use runners::{CollectionError, Listing, Runner, versions};
 use serde::{Deserialize, Serialize};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use trees::Snapshot;
 
 // The options that accept differences, or refuse them. `--exclude` does the former for files.
@@ -23,7 +24,10 @@ pub struct Decisions {
     /// Accept whichever version of this program the workers have, such as node or go.
     #[arg(long, value_name = "PROGRAM", value_parser = PossibleValuesParser::new(versions::names()), hide_possible_values = true)]
     any_version: Vec<String>,
-    /// Exit with 2 if a file, variable or version differs on the workers, and no option or setting accepts that.
+    /// Accept that the workers skip tests which would run here, if the skip's reason contains this text.
+    #[arg(long, value_name = "REASON", value_parser = NonEmptyStringValueParser::new())]
+    accept_skip: Vec<String>,
+    /// Exit with 2 if a file, variable, version or skip differs on the workers, and no option or setting accepts that.
     #[arg(long)]
     fail_on_difference: bool,
     /// Only name such differences, although the project's settings say `strict = true`.
@@ -55,7 +59,7 @@ pub struct Undecided {
     pub paragraph: String,
     /// For a CI job's summary.
     pub lines: Vec<String>,
-    /// The error of a strict run.
+    /// The error of a run whose differences are not to be tolerated.
     pub refusal: Option<CollectionError>,
 }
 
@@ -72,25 +76,44 @@ impl Comparison<'_> {
     /// Adds the undecided differences to the report.
     pub fn add_to(&self, report: &mut Report) {
         let Some(current) = &self.files.current else { return };
+        let TestCommand { decisions, settings, .. } = self.command;
+        let accepted_skips = Vec::from_iter(decisions.accept_skip.iter().chain(&settings.accept_skips));
+
         let mut found = self.of_files(&current.snapshot, report);
         found.extend(self.of_variables(&current.snapshot));
         found.extend(self.of_versions());
+        found.extend(differences::skips::of(&self.observed.skips, self.listing, &accepted_skips, self.cwd));
+        found.extend(differences::skips::of_empty_entries(&report.empty_entries, &accepted_skips, self.cwd));
+        found.extend(self.listing.misses_unused_snapshots.then_some(Difference::UnusedSnapshots));
 
-        let TestCommand { decisions, settings, .. } = self.command;
         let Some(paragraph) = differences::paragraph(&found, self.cwd, settings.file.as_deref()) else {
             return;
         };
         let is_strict = decisions.fail_on_difference || (settings.strict && !decisions.no_fail_on_difference);
-        let refusal = is_strict.then(|| CollectionError {
+        let strict_refusal =
+            || format!("this run is strict, and has {}", print::counted(found.len(), "undecided difference"));
+        let refusal = self.refuse_other_settings(&found).or(is_strict.then(strict_refusal));
+        let refusal = refusal.map(|message| CollectionError {
             place: "differences".to_owned(),
-            message: format!(
-                "this run is strict, and has {}",
-                print::counted(found.len(), "undecided difference")
-            ),
+            message,
             output: paragraph.clone(),
         });
         report.undecided =
             Some(Undecided { paragraph, lines: differences::lines(&found, self.cwd), refusal });
+    }
+
+    /// Without its settings, the runner judges the tests by other rules than those that its header names. The file is not
+    /// sent unasked, because a project may ignore it for the secrets in it.
+    fn refuse_other_settings(&self, found: &[Difference]) -> Option<String> {
+        let is_unsent = |file: &&PathBuf| {
+            let covers = |group: &Group| group.paths.iter().any(|path| file.starts_with(path));
+            found.iter().any(|difference| matches!(difference, Difference::Files(group) if covers(group)))
+        };
+        let file = differences::relative_to(self.cwd, self.files.runner_settings.iter().find(is_unsent)?);
+        Some(format!(
+            "the verdicts don't count, because the workers ran without the settings in {}: include or exclude that file",
+            file.display()
+        ))
     }
 
     fn of_files(&self, snapshot: &Snapshot, report: &mut Report) -> Vec<Difference> {
@@ -103,7 +126,8 @@ impl Comparison<'_> {
 
         let mut mentions = Mentions::new(snapshot, self.cwd, self.files.project());
         mentions.other_homes = self.observed.hosts.values().filter_map(|host| host.home.clone()).collect();
-        for result in report.failures().chain(report.skips()) {
+        let skips = report.skips().filter(|skipped| !self.listing.declared_skips.contains(&skipped.test));
+        for result in report.failures().chain(skips) {
             mentions.read(
                 result.message.as_deref().unwrap_or_default(),
                 result.output.as_deref().unwrap_or_default(),
@@ -114,6 +138,7 @@ impl Comparison<'_> {
         }
 
         report.notes.extend(self.note_on_mounts(report));
+        report.notes.extend(self.note_on_localhost(report));
 
         let mut found = differences::files::of(snapshot, &self.files.left_behind, &mentions.unsent);
         found.extend(mentions.in_home);
@@ -129,6 +154,33 @@ impl Comparison<'_> {
         Some(format!(
             "a test moved or linked a file across mounts, and a worker's copy may be on another mount than its temporary \
              folder: pass --env TMPDIR={project}"
+        ))
+    }
+
+    fn note_on_localhost(&self, report: &Report) -> Option<String> {
+        let is_local =
+            |text: &str| ["localhost", "127.0.0.1", "[::1]"].iter().any(|host| text.contains(host));
+        let is_refusal = |text: &&String| {
+            ["onnection refused", "ConnectionRefused", "ECONNREFUSED"].iter().any(|it| text.contains(it))
+        };
+        let texts = report.failures().flat_map(|failure| failure.message.iter().chain(&failure.output));
+        let refusals = Vec::from_iter(texts.filter(is_refusal));
+
+        let stored = self.command.variables();
+        let mut values =
+            self.command.passed.values().iter().chain(stored.iter().map(|(name, value)| (name, value)));
+        let subject = match values.find(|(_, value)| is_local(value)) {
+            Some((name, _)) if !refusals.is_empty() => {
+                format!("a connection was refused, and {name} names localhost")
+            }
+            _ if refusals.iter().any(|text| is_local(text)) => {
+                "a connection to localhost was refused".to_owned()
+            }
+            _ => return None,
+        };
+        Some(format!(
+            "{subject}, which on a worker is that worker: start the service there, or give the tests an address that the \
+             workers reach"
         ))
     }
 

@@ -22,6 +22,8 @@ impl TestCommand {
                 self.labels.push((key, value));
             }
         }
+        self.reruns = self.reruns.or(self.settings.reruns);
+        self.fail_on_flaky |= self.settings.fail_on_flaky && !self.no_fail_on_flaky;
         self.add_variables_of_settings();
         self.add_files_to_bring_back(cwd);
         if self.python.is_some() {

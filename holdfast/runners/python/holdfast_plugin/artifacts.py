@@ -120,7 +120,9 @@ def temporary_folder(given: Optional[str], run: str, worker: str) -> Path:
 
 
 def folder_of_run(run: str) -> Path:
-    root = Path(tempfile.gettempdir(), f"holdfast-pytest-of-{os.getuid()}")
+    # The names are short, because tests put Unix sockets below them, whose paths have at most 107 bytes.
+    root = Path(tempfile.gettempdir(), f"hf-pytest-{os.getuid()}")
+    run = run[:6]
     root.mkdir(mode=0o700, exist_ok=True)
     if root.lstat().st_uid != os.getuid():
         raise OSError(f"{root} belongs to another user: remove it, or set TMPDIR for the worker")
@@ -128,7 +130,7 @@ def folder_of_run(run: str) -> Path:
     # Held until this process ends, so that no other run removes the folder.
     fcntl.flock(os.open(root / run, os.O_RDONLY), fcntl.LOCK_SH)
     with contextlib.suppress(FileNotFoundError):
-        for old in sorted(root.iterdir(), key=os.path.getmtime)[:-KEPT_TEMPORARY_FOLDERS]:
+        for old in sorted(root.glob("[0-9a-f]" * len(run)), key=os.path.getmtime)[:-KEPT_TEMPORARY_FOLDERS]:
             lock = os.open(old, os.O_RDONLY)
             with contextlib.suppress(BlockingIOError):
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

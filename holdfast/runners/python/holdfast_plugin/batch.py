@@ -12,7 +12,7 @@ from typing import Any, Dict, List, Optional
 
 import pytest
 
-from . import artifacts, junit, lifetime, passed, reports
+from . import artifacts, junit, lifetime, passed, reports, skips
 from .artifacts import override
 from .fixtures import SharedFixtures
 from .identity import Identities
@@ -150,7 +150,7 @@ class Batch:
         if report.failed:
             self.uncollected.append(f"{report.nodeid} can't be collected here: {last_line(str(report.longrepr))}")
         elif report.skipped:
-            self.uncollected.append(f"{report.nodeid} is skipped here: {reports.skip_reason(report)}")
+            self.uncollected.append(f"{report.nodeid} is skipped on the worker: {reports.skip_reason(report)}")
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, items: List[Any]) -> Any:
@@ -197,6 +197,7 @@ class Batch:
             self.pause()
         # The batches have reported their failures, so the exit code tells only of what happens from here on.
         failure = lifetime.tear_down(session)
+        self.journal.write(fixtures=self.shared_fixtures.settle(None, None))
         session.testscollected, session.testsfailed = len(self.collected) or 1, int(bool(failure))
         if failure:
             self.journal.write(trouble=f"the teardown of a session fixture failed: {last_line(failure)}")
@@ -283,6 +284,17 @@ class Batch:
             if self.group_ends[following] == following and not self.job["is_repeat"]:
                 del items[following + 1 :]
                 self.journal.write(deferred=True)
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(self, item: Any, call: Any) -> Any:
+        raised = call.excinfo
+        outcome = yield
+        # The plugin for unittest may replace the exception, or only now add it.
+        raised = raised or call.excinfo
+        test = self.by_item.get(id(item))
+        if test and not outcome.excinfo and outcome.get_result().skipped:
+            clues = skips.clues(item, outcome.get_result(), raised and raised.value)
+            self.journal.write(skipping={"test": test.name, **clues})
 
     @pytest.hookimpl(trylast=True)
     def pytest_runtest_logreport(self, report: Any) -> None:

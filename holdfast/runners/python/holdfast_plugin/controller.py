@@ -15,7 +15,7 @@ from typing import Any, Dict, List, Optional, Set, Tuple
 
 import pytest
 
-from . import artifacts, groups, junit, lifetime, passed, reports
+from . import artifacts, groups, junit, lifetime, passed, reports, skips
 from .artifacts import override
 from .identity import Identities, is_named_by_value, place_of, relative
 from .nodes import Node, Nodes, sets_up_for_workers
@@ -31,6 +31,20 @@ def settings_files(config: Any) -> List[str]:
     above = Path(str(artifacts.start_folder(config))).parents
     conftests = [file for file in lifetime.conftest_files(config) if file.parent in above]
     return [os.path.abspath(str(file)) for file in [ini, *conftests] if file and os.path.isfile(str(file))]
+
+
+def saved_examples(config: Any) -> List[str]:
+    """The folder in which Hypothesis has saved failing inputs, which it would try first in a plain run."""
+    folder = Path(str(artifacts.start_folder(config)), ".hypothesis", "examples")
+    return [str(folder)] if "hypothesis" in sys.modules and any(folder.glob("*/*")) else []
+
+
+def misses_unused_snapshots(config: Any, items: List[Any]) -> bool:
+    """Older versions of syrupy look for unused snapshots only if one process runs all tests."""
+    syrupy = getattr(config, "_syrupy", None)
+    if syrupy is None or hasattr(syrupy, "add_worker_report") or config.option.warn_unused_snapshots:
+        return False
+    return any("snapshot" in getattr(item, "fixturenames", ()) for item in items)
 
 
 class ReplayLoop:
@@ -65,7 +79,6 @@ class Controller:
         # Nodes whose process has not yet reported the end of its session.
         self.unended: Set[Optional[Node]] = set()
         self.late_warnings: Set[str] = set()
-        self.skipped_only_there: List[str] = []
         for name in XDIST_VARIABLES:
             os.environ.pop(name, None)
         self.reads = Reads()
@@ -213,6 +226,9 @@ class Controller:
             "is_serial": self.is_serial,
             "outputs": artifacts.outputs(config),
             "settings_files": settings_files(config),
+            "saved_examples": saved_examples(config),
+            "declared_skips": [name for name, (_, item) in self.pending.items() if skips.is_declared(item)],
+            "misses_unused_snapshots": misses_unused_snapshots(config, items),
         }
         self.reads.end_collection()
         self.reads.report_new(self.journal)
@@ -282,18 +298,6 @@ class Controller:
             message = reports.unpack_warning(*warning)
             hook.pytest_warning_recorded.call_historic(kwargs={"warning_message": message, **about})
         self.journal_details(verdict, replayed[-1])
-        for mark in item.iter_markers("skipif") if verdict["outcome"] == "skipped" else ():
-            is_false_here = len(mark.args) == 1 and mark.args[0] is False
-            if is_false_here and verdict.get("message") == f"Skipped: {mark.kwargs.get('reason')}":
-                self.skipped_only_there.append(f"{address['nodeid']} ({mark.kwargs.get('reason')})")
-                break
-
-    def pytest_terminal_summary(self, terminalreporter: Any) -> None:
-        tests = self.skipped_only_there
-        if tests:
-            what = f"{len(tests)} skipped on the workers that would run here, such as {tests[0]}"
-            advice = "install what they lack, or pass a missing variable with --env"
-            terminalreporter.write_line(f"{what}: {advice}", yellow=True)
 
     def journal_details(self, verdict: Dict[str, Any], report: Any) -> None:
         """What pytest's own JUnit file has of a test, for the one that Holdfast writes."""

@@ -9,6 +9,7 @@
 
 use super::is_rerun;
 use super::names::relative_name;
+use super::options::Options;
 use super::reports::Findings;
 use crate::{RunnerExit, RunnerFailure, Supplement};
 use api::run::{TestBatch, TestOutcome, TestResult};
@@ -25,6 +26,8 @@ pub(super) enum ExitMeaning {
     RunnerFailed(String),
     /// The batch's only test is in no report, and gets this verdict. It is no pass after an unexplained failure.
     VerdictOnOnlyTest(TestResult),
+    /// The report of the batch's only entry has no test, so the entry gets this skip.
+    OnlyEntryIsEmpty(TestResult),
     /// The batch's only entry gets this error for an unexplained failure. The tests inside it keep their verdicts.
     OnlyEntryFailed(TestResult),
     /// Any of several entries may have caused this unexplained failure. Their verdicts are dropped, so that each entry
@@ -49,6 +52,10 @@ impl ExitMeaning {
         match self {
             ExitMeaning::NothingToAdd | ExitMeaning::RunnerFailed(_) => verdicts,
             ExitMeaning::VerdictOnOnlyTest(verdict) => vec![verdict],
+            ExitMeaning::OnlyEntryIsEmpty(skip) => {
+                supplement.empty_entries.push(skip.test.clone());
+                vec![skip]
+            }
             ExitMeaning::OnlyEntryFailed(error) => {
                 // If the verdicts had to be merged, the supplement holds the separate ones. It then needs the error too.
                 if !supplement.verdicts.is_empty() {
@@ -94,6 +101,9 @@ pub(super) fn interpret(batch: &TestBatch, ended: &RunnerExit, findings: &Findin
         && findings.verdicts.is_empty()
     {
         return match verdict_from_exit(batch, only_test, ended, findings) {
+            Some(skip) if skip.outcome == TestOutcome::Skipped && !findings.has_unmatched_case => {
+                ExitMeaning::OnlyEntryIsEmpty(skip)
+            }
             Some(verdict) => ExitMeaning::VerdictOnOnlyTest(verdict),
             None => ExitMeaning::NothingToAdd,
         };
@@ -151,6 +161,15 @@ fn verdict_from_exit(
     // The exit code shows only that the entry passed. It does not show that this test inside the entry ran at all.
     if is_inside_entry(batch, test) {
         return None;
+    }
+
+    // A test that calls `exit(0)` ends its runner before the report, and hides every failure in the process.
+    if !findings.has_own_report
+        && Options::parse(&batch.arguments).is_ok_and(|options| options.asks_for_report())
+    {
+        return Some(
+            ended.error(test, "the command ended with exit code 0, but wrote no JUnit report".to_owned()),
+        );
     }
 
     // The test passes if the command wrote no report, or if the report has a pass that may be this test's, under a name

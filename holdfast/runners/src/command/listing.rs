@@ -4,6 +4,7 @@ use super::names::relative_name;
 use super::options::{Options, TESTS};
 use crate::outcomes::shortened_name;
 use crate::{ListError, ListRequest, ListedTest, Listing, Needs, command_list, versions};
+use std::collections::HashSet;
 use std::path::Path;
 use std::process::Command;
 use trees::{Role, Root, Rules, Selection};
@@ -16,6 +17,7 @@ const INFO_OPTIONS: [&str; 7] = ["--version", "-version", "-V", "--help", "-help
 pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, ListError> {
     let options = Options::parse(arguments).map_err(ListError::Usage)?;
     let lines = command_list::lines(Command::new(shell).current_dir(cwd), &options.list)?;
+    let lines = without_project_names(lines, cwd);
     let cwd = cwd.display().to_string();
     let listed = |entry: String| ListedTest { test: relative_name(&entry, &cwd).to_owned(), place: entry };
     let tests: Vec<ListedTest> = lines.into_iter().map(listed).collect();
@@ -38,7 +40,21 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
     if is_serial_vitest(&options.run, Path::new(&cwd)) {
         listing.make_serial();
     }
+    listing.warnings.extend(warn_of_coverage_minimum(&options.run, Path::new(&cwd)));
     Ok(listing)
+}
+
+/// With `projects`, Vitest lists `[unit] a.test.js` for each project that has the file, but takes only `a.test.js`, which
+/// then runs in all of them.
+fn without_project_names(lines: Vec<String>, cwd: &Path) -> Vec<String> {
+    let mut files = HashSet::new();
+    let entry = |line: String| match line.strip_prefix('[').and_then(|rest| rest.split_once("] ")) {
+        Some((_project, file)) if cwd.join(file).is_file() && !cwd.join(&line).exists() => {
+            files.insert(file.to_owned()).then(|| file.to_owned())
+        }
+        _ => Some(line),
+    };
+    lines.into_iter().filter_map(entry).collect()
 }
 
 /// The `node_modules` folders of the project, without the caches that tools keep in them, and the versions of the
@@ -70,13 +86,46 @@ fn is_node_test(run: &str) -> bool {
 
 /// Whether the command line or Vitest's configuration file turns `fileParallelism` off.
 fn is_serial_vitest(run: &str, cwd: &Path) -> bool {
-    let turns_off = |text: &str| {
-        let text = text.to_lowercase().replace([' ', '-', '"', '\''], "");
-        ["nofileparallelism", "fileparallelism=false", "fileparallelism:false"]
-            .iter()
-            .any(|it| text.contains(it))
-    };
-    let pattern = format!("{}/vite*.config.*", glob::Pattern::escape(&cwd.to_string_lossy()));
-    let mut configs = glob::glob(&pattern).into_iter().flatten().flatten();
-    turns_off(run) || configs.any(|file| std::fs::read_to_string(file).is_ok_and(|text| turns_off(&text)))
+    let settings = squeezed(run) + &squeezed_files(cwd, "vite*.config.*");
+    ["nofileparallelism", "fileparallelism=false", "fileparallelism:false"]
+        .iter()
+        .any(|it| settings.contains(it))
+}
+
+/// Jest and Vitest compare each process's coverage with the project's minimum, which a part of the suite seldom reaches.
+fn warn_of_coverage_minimum(run: &str, cwd: &Path) -> Option<String> {
+    let has_word =
+        |words: &[&str]| run.split_whitespace().any(|word| words.iter().any(|it| word.starts_with(it)));
+    if has_word(&["--no-coverage", "--coverage=false", "--coverage.enabled=false", "--coverageThreshold"]) {
+        return None;
+    }
+
+    let package = squeezed_files(cwd, "package.json");
+    let jest = squeezed_files(cwd, "jest.config.*") + &package;
+    let vitest = squeezed_files(cwd, "vite*.config.*");
+    let is_asked_for = has_word(&["--coverage", "--collectCoverage"])
+        || (has_word(&["npm", "pnpm", "yarn"]) && package.contains("test:jestcoverage"));
+
+    let setting =
+        if jest.contains("coveragethreshold:") && (is_asked_for || jest.contains("collectcoverage:true")) {
+            "Jest checks coverageThreshold"
+        } else if vitest.contains("thresholds:") && (is_asked_for || vitest.contains("enabled:true")) {
+            "Vitest checks coverage.thresholds"
+        } else {
+            return None;
+        };
+    Some(format!(
+        "{setting} against each batch, which has only a part of the tests: add --no-coverage to --run, and check the coverage in a plain run"
+    ))
+}
+
+/// The text without what its formats differ in, so that one search finds a setting in any of them.
+fn squeezed(text: &str) -> String {
+    text.to_lowercase().replace([' ', '-', '"', '\''], "")
+}
+
+fn squeezed_files(folder: &Path, pattern: &str) -> String {
+    let pattern = format!("{}/{pattern}", glob::Pattern::escape(&folder.to_string_lossy()));
+    let files = glob::glob(&pattern).into_iter().flatten().flatten();
+    files.map(|file| squeezed(&std::fs::read_to_string(file).unwrap_or_default())).collect()
 }

@@ -18,6 +18,11 @@ pub(super) struct Options {
 }
 
 impl Options {
+    /// Whether `--run` tells a runner to write a JUnit report into the batch's folder.
+    pub fn asks_for_report(&self) -> bool {
+        self.run.contains(BATCH) && self.run.to_lowercase().contains("junit")
+    }
+
     /// Reads `--list CMD --run CMD --report GLOB`.
     pub(super) fn parse(arguments: &[String]) -> Result<Options, String> {
         let mut options = Options::default();

@@ -32,6 +32,8 @@ pub(super) struct Findings {
     /// Whether a passed case got no verdict because its name matched nothing. This does not count the cases that a rerun
     /// repeats without asking for them.
     pub has_unmatched_pass: bool,
+    /// Whether one of the batch's own reports has a case that matches no entry.
+    pub has_unmatched_case: bool,
     /// The first reason why the reports could not be read completely.
     pub read_error: Option<String>,
     /// Whether the part that could not be read may hold a failure of this batch.
@@ -203,6 +205,7 @@ impl<'a> Reader<'a> {
 
     /// Notes a case in one of the batch's own reports that matches no entry.
     fn note_unmatched(&mut self, case: &ReportedCase) {
+        self.findings.has_unmatched_case = true;
         self.findings.has_unmatched_pass |= case.has_passed();
         if case.is_bad() {
             let failure = format!("{}: {}", case.name, case.reason());

@@ -11,7 +11,7 @@ use crate::{CollectionError, ListError, ListRequest, ListedTest, Listing, Proper
 use api::run::TestResult;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -73,6 +73,10 @@ struct Collection {
     is_serial: bool,
     outputs: Vec<PathBuf>,
     settings_files: Vec<PathBuf>,
+    /// Becomes [`crate::Needs::left_behind`].
+    saved_examples: Vec<PathBuf>,
+    declared_skips: HashSet<String>,
+    misses_unused_snapshots: bool,
 }
 
 #[derive(Deserialize)]
@@ -248,6 +252,9 @@ impl Controller {
             listing.tests.push(ListedTest { test: name, place });
         }
         listing.built.files = collection.settings_files;
+        listing.built.left_behind = collection.saved_examples;
+        listing.declared_skips = collection.declared_skips;
+        listing.misses_unused_snapshots = collection.misses_unused_snapshots;
         if collection.is_serial {
             listing.make_serial();
         }

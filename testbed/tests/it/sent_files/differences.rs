@@ -125,3 +125,60 @@ fn the_advice_on_a_link_across_mounts_works() {
     let output = team.test("--reruns 0", 1, &["across mounts"]);
     team.test(&advice_in(&output), 0, &["1 passed"]);
 }
+
+#[test]
+fn a_strict_run_refuses_a_skip_for_a_program_that_only_this_machine_has() {
+    let Some(tools) = python_tools("pytest") else { return };
+    let tests = r#"
+import shutil, subprocess, sys, unittest, pytest
+@pytest.fixture
+def database():
+    return shutil.which("shopdb") or pytest.skip("no server")
+def test_query(database): assert False
+@pytest.mark.skipif(sys.platform == "linux", reason="shopdb differs on Linux")
+def test_elsewhere(): pass
+def test_optional(): pytest.importorskip("git.extras")
+class Orders(unittest.TestCase):
+    def setUp(self):
+        try: subprocess.run(["shop" + "db"])
+        except OSError: self.skipTest("no server for orders")
+    def test_total(self): assert False
+"#;
+    let Some(mut team) = Team::with(1, &[("test_a.py", tests), ("holdfast.toml", "strict = true")]) else {
+        return;
+    };
+    team.add_worker("w1", Machine::Host, &[]);
+    team.expect("mkdir ../bin && cp /bin/true ../bin/shopdb", 0, &[]);
+    let test = |options: &str, code, parts: &[&str]| {
+        let shell = format!(
+            "env -i PATH=\"$PWD/../bin:{}:$PATH\" HOLDFAST_COORDINATORS=$HOLDFAST_COORDINATORS",
+            tools.display()
+        );
+        team.expect(&format!("{shell} holdfast test {options} pytest"), code, parts)
+    };
+
+    test("", 2, &["test_query (\"no server\"), and lacks the program shopdb", "2 undecided differences"]);
+    let output = test("--accept-skip 'no server'", 0, &["skipped 1 test: no server", "4 skipped"]);
+    assert!(!output.contains(HEADING), "{output}");
+}
+
+#[test]
+fn a_run_without_its_ignored_pytest_ini_has_no_verdict() {
+    let Some(tools) = python_tools("pytest") else { return };
+    let files = [
+        (".gitignore", "pytest.ini\n"),
+        ("pytest.ini", "[pytest]\nfilterwarnings = error\n"),
+        ("test_a.py", "import warnings\ndef test_old(): warnings.warn('soon gone')\n"),
+    ];
+    let Some(mut team) = Team::with(1, &files) else { return };
+    team.add_worker("w1", Machine::Host, &[]);
+    let test = format!("PATH={}:$PATH holdfast test", tools.display());
+
+    team.expect(
+        &format!("{test} pytest"),
+        2,
+        &["without the settings in pytest.ini", "--include pytest.ini"],
+    );
+    team.expect(&format!("{test} --include pytest.ini pytest"), 1, &["1 failed"]);
+    team.expect(&format!("{test} --exclude pytest.ini pytest"), 0, &["1 passed"]);
+}

@@ -27,6 +27,57 @@ fn only_a_pass_of_the_same_test_clears_a_failure() {
 }
 
 #[test]
+fn a_counterexample_or_a_setting_keeps_a_failure() {
+    let project = Project::with(&[]);
+    report(&project, &FAILS.replace("no", "Counterexample: [7]"), PASSES);
+    project.expect(REPORTING, 1, &["\n1 failed in ", "is not rerun"]);
+
+    report(&project, FAILS, PASSES);
+    project.write("holdfast.toml", "reruns = 0");
+    project.expect(REPORTING, 1, &["\n1 failed in "]);
+    project.write("holdfast.toml", "fail-on-flaky = true");
+    project.expect(REPORTING, 1, &["\n1 flaky in "]);
+    project.expect(&format!("OPTION=--no-fail-on-flaky; {REPORTING}"), 0, &["\n1 flaky in "]);
+}
+
+#[test]
+fn neither_a_missing_report_nor_a_file_of_hooks_passes_a_strict_run() {
+    let files = [
+        ("exits.t", ""),
+        ("hooks.t", "<testsuites/>"),
+        ("a.t", r#"<testsuite><testcase name="a"/></testsuite>"#),
+    ];
+    let project = Project::with(&files);
+    let line = |options: &str, list: &str| {
+        let run = "set -- {tests}; [ $# = 1 ] || exit 2; [ ! -s $1 ] || cp $1 {batch}/junit.xml";
+        format!("holdfast test --fail-on-difference {options} command --list 'ls {list}' --run '{run}'")
+    };
+
+    project.expect(&line("", "a.t exits.t"), 1, &["wrote no JUnit report"]);
+    project.expect(&line("", "a.t hooks.t"), 2, &["hooks.t holds no test"]);
+    project.expect(&line("--accept-skip 'holds no test'", "a.t hooks.t"), 0, &["1 passed, 1 skipped"]);
+}
+
+#[test]
+fn a_file_that_vitest_lists_for_two_projects_runs_once() {
+    let project = Project::with(&[("a.test.js", "echo ran >>../ran")]);
+    let line = r#"holdfast test command --list 'printf "[%s] a.test.js\n" unit browser' --run 'sh {tests}'"#;
+
+    project.expect(line, 0, &["\n1 passed in "]);
+    assert_eq!(project.read("../ran"), "ran\n");
+}
+
+#[test]
+fn a_coverage_minimum_gets_a_warning_while_it_applies_to_each_batch() {
+    let config = r#"{"jest": {"collectCoverage": true, "coverageThreshold": {"global": {"lines": 90}}}}"#;
+    let project = Project::with(&[("package.json", config)]);
+    let line = |option| format!("holdfast test command --list 'echo a' --run ': jest {option} {{tests}}'");
+
+    project.expect(&line(""), 0, &["add --no-coverage"]);
+    assert!(!project.expect(&line("--no-coverage"), 0, &[]).contains("coverageThreshold"));
+}
+
+#[test]
 fn a_failure_that_matches_no_listed_test_is_not_green() {
     let project = Project::with(&[]);
     let cases = format!(r#"{PASSES}<testsuite name="other">{FAILS}</testsuite>"#);
@@ -142,7 +193,8 @@ fn exit_code_zero_does_not_overrule_the_report() {
         (r#"<testsuite errors="1"><testcase name="f"/></testsuite>"#, 1, "counts a failure"),
         (&status(""), 1, "\n1 failed in "),
         (&status(r#"<failure message="why"/>"#), 1, "FAILED f   why"),
-        ("<testsuites/>", 0, "\n1 skipped in "),
+        ("<testsuites/>", 2, "found no test in anything that --list printed"),
+        (r#"<testcase name="g"><skipped/></testcase>"#, 0, "\n1 skipped in "),
         ("<coverage/>", 0, "\n1 passed in "),
     ] {
         project.write("first.xml", xml);

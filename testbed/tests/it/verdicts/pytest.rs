@@ -210,8 +210,7 @@ def test_shop(): pass
 "#;
     let plugin = "def pytest_runtest_call(): assert 0, 'it leaks'";
     let Some(project) = project(&[("test_a.py", tests), ("leaks.py", plugin)]) else { return };
-    let parts =
-        ["1 skipped on the workers that would run here", "test_shop (no shop)", "\n1 failed, 1 skipped in "];
+    let parts = [r#"test_shop ("no shop"), which would run here"#, "\n1 failed, 1 skipped in "];
     project.expect("SHOP_URL=x PYTHONWARNINGS=error::UserWarning holdfast test pytest", 1, &parts);
     let output = project.expect("PYTHONPATH=. PYTEST_PLUGINS=leaks holdfast test pytest", 1, &["it leaks"]);
     assert!(!output.contains("would run here"), "{output}");

@@ -361,7 +361,7 @@ impl<'a> BatchQueue<'a> {
     fn handle_result(&mut self, batch: &Batch, task: TaskRecord) {
         let worker = task.worker_id.clone().unwrap_or_default();
         let last_attempt = task.attempts.last().and_then(|attempt| attempt.outcome);
-        let batch_report = task.result.as_ref().and_then(|text| BatchReport::decode(text.get()));
+        let mut batch_report = task.result.as_ref().and_then(|text| BatchReport::decode(text.get()));
         let error = match &batch_report {
             Some(batch_report) => batch_report.result.error.clone(),
             None => Some(task.error.unwrap_or_else(|| format!("the batch was {}", task.state))),
@@ -372,9 +372,13 @@ impl<'a> BatchQueue<'a> {
         }
 
         let mut place_of_files = None;
-        if let Some(batch_report) = &batch_report {
+        if let Some(batch_report) = &mut batch_report {
             place_of_files = self.returns.record(&task.task_id, &worker, batch_report);
-            self.note_worker(&worker, batch, &batch_report.supplement);
+            let sends_supplements = self.notes.observed.borrow().hosts.contains_key(&worker);
+            if self.report.check_supplement(batch_report, &worker, sends_supplements) {
+                self.note_worker(&worker, batch, &batch_report.supplement);
+            }
+            batch_report.keep_counterexamples();
             if !batch.is_rerun() && batch_report.has_died_in_first_test() {
                 self.deaths_in_first_test += 1;
             }

@@ -69,7 +69,7 @@ impl Rounds {
         Rounds {
             runner: run.command.runner,
             cwd: PathBuf::from(&run.cwd),
-            allows_reruns: run.command.reruns > 0,
+            allows_reruns: run.command.reruns != Some(0),
             expects_one_process_per_slot: run.context.stays,
             processes: Processes::default(),
             exits: HashMap::new(),

@@ -2,7 +2,7 @@
 
 use crate::submit::screen::Screen;
 use cli_base::print;
-use runners::{PreparedFiles, Supplement, VariableReads, WorkerHost};
+use runners::{PreparedFiles, SkippedTests, Supplement, VariableReads, WorkerHost};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
@@ -40,12 +40,15 @@ pub struct Observed {
     pub reads: VariableReads,
     /// The variables that failures mention, and that their workers lack.
     pub unset_in_failures: BTreeSet<String>,
+    /// The skipped tests of each batch, with its worker.
+    pub skips: Vec<(String, SkippedTests)>,
 }
 
 impl Observed {
     fn record(&mut self, worker: &str, supplement: &Supplement) {
         self.unset_in_failures.extend(supplement.unset.iter().cloned());
         self.reads.merge(&supplement.reads);
+        self.skips.extend(supplement.skips.iter().map(|skipped| (worker.to_owned(), skipped.clone())));
 
         let Some(preparation) = &supplement.preparation else {
             self.reads.is_incomplete = true;
