@@ -3,7 +3,8 @@
 //! The Secret `holdfast-authority` holds the `record`: every key, and every credential that was issued. Each of the other
 //! `secrets` belongs to one program, and `render` derives it from the record. A Secret that the controller has not
 //! made is *supplied* by the user, and what it holds takes the place of the record's keys. Programs reload their files,
-//! and `restarts` replaces the pods that have an outdated variable. A `rotation` changes the record step by step.
+//! and `restarts` replaces the pods that have an outdated variable. A `rotation` changes the record step by step, and
+//! `issuers` passes a supplied certificate's new authority on in the same steps.
 //!
 //! Invariants:
 //! - A key is saved in the record before any program gets it, so [`keep`] can be interrupted at any point.
@@ -13,6 +14,7 @@
 
 mod ci;
 mod evidence;
+mod issuers;
 mod names;
 mod order;
 mod record;

@@ -129,6 +129,15 @@ fn parameters(
     Ok(params)
 }
 
+/// When the first of the certificates in `pem` expires, as Unix time. Returns `None` if it holds none.
+pub fn expiry_s(pem: &str) -> Option<u64> {
+    let expiry_of = |der: CertificateDer<'_>| {
+        let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+        u64::try_from(certificate.validity().not_after.timestamp()).ok()
+    };
+    CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().filter_map(expiry_of).min()
+}
+
 /// The ids by which a node reports the certificates in `pem`.
 pub fn ids(pem: &str) -> Vec<String> {
     CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().map(|der| tokens::key_id(&der)).collect()

@@ -1,6 +1,7 @@
 //! The record: the keys of the cluster, and all that the controller must remember about its Secrets.
 
 use super::Error;
+use super::issuers::Issuers;
 use super::restarts::{self, Version};
 use super::rotation::{Completion, Rotation};
 use super::secrets::{AUTHORITY, Annotations, Files, Found, Holder, Secret};
@@ -41,6 +42,8 @@ pub struct Record {
     pub versions: BTreeMap<String, Version>,
     /// The names of the supplied Secrets, for `rotate`, which does not know the controller's flags.
     pub supplied: BTreeSet<String>,
+    #[serde(default)]
+    pub issuers: Issuers,
     /// The CI namespaces for which no rotation waits, so that `rotate` can name them.
     #[serde(default)]
     pub given_up_namespaces: Vec<String>,
@@ -74,6 +77,7 @@ impl Record {
             hashes: Hashes::new(),
             versions: BTreeMap::new(),
             supplied: BTreeSet::new(),
+            issuers: Issuers::default(),
             given_up_namespaces: Vec::new(),
             rotation: None,
             unreported: None,

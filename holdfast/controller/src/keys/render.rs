@@ -2,7 +2,9 @@
 //!
 //! Invariant: a holder gets only the credentials that it uses, and no authority's key leaves the record.
 
+use super::issuers::append_once;
 use super::record::Record;
+use super::rotation::DELIVERY_S;
 use super::secrets::{Files, Found, Holder};
 use super::{Error, Options, Problems, names, users};
 use api::access::Role;
@@ -59,6 +61,7 @@ struct Renderer<'a> {
     options: &'a Options,
     namespace: &'a str,
     renewal: Renewal<'a>,
+    now_s: u64,
 }
 
 /// Derives all Secrets, and stores the credentials that they need in `record`. `revoked` has the ids of revoked tokens.
@@ -77,8 +80,9 @@ pub fn render(
     };
     let users = problems.note(users);
 
+    record.issuers.follow(found, now_s);
     let renewal = Renewal::new(&record.issued, revoked, now_s);
-    let mut renderer = Renderer { record, found, options, namespace, renewal };
+    let mut renderer = Renderer { record, found, options, namespace, renewal, now_s };
     let mut rendering = Rendering { is_complete: true, ..Rendering::default() };
     for holder in Holder::ALL {
         if found.is_supplied(holder.secret()) {
@@ -242,9 +246,9 @@ impl<'a> Renderer<'a> {
         for &server in servers {
             let supplied = self.supplied_tls_file(server, "ca.crt")?;
             let text = supplied.map_or_else(|| self.own_authorities(server).text(), str::to_owned);
-            if !all.contains(text.trim()) {
-                all += text.trim();
-                all += "\n";
+            append_once(&mut all, &text);
+            if let Some(former) = self.record.issuers.former_authorities(server) {
+                append_once(&mut all, former);
             }
         }
         Ok(all)
@@ -255,6 +259,16 @@ impl<'a> Renderer<'a> {
         let pair = |certificate: &str, key: &str| {
             files([("tls.crt", certificate.to_owned()), ("tls.key", key.to_owned())])
         };
+        let found = self.found;
+        let present = found.value(server.secret(), "tls.crt").zip(found.value(server.secret(), "tls.key"));
+
+        // A server keeps its certificate until everybody trusts the new one's authority, unless it would expire first.
+        if self.record.issuers.is_too_new(server)
+            && let Some((certificate, key)) = present
+            && site::certificates::expiry_s(certificate).is_some_and(|at_s| at_s > self.now_s + DELIVERY_S)
+        {
+            return Ok(pair(certificate, key));
+        }
         if let Some(certificate) = self.supplied_tls_file(server, "tls.crt")?
             && let Some(key) = self.supplied_tls_file(server, "tls.key")?
         {
@@ -264,8 +278,7 @@ impl<'a> Renderer<'a> {
         // After the record was lost, a server keeps its certificate until everybody trusts the new authority.
         let authorities = self.own_authorities(server);
         if !authorities.used.can_sign()
-            && let Some(certificate) = self.found.value(server.secret(), "tls.crt")
-            && let Some(key) = self.found.value(server.secret(), "tls.key")
+            && let Some((certificate, key)) = present
         {
             return Ok(pair(certificate, key));
         }

@@ -322,6 +322,57 @@ fn a_supplied_certificate_is_served_and_trusted() {
     assert!(namespace.reaches(&namespace));
 }
 
+/// Supplies the nodes' certificate from a new authority, as cert-manager does when it renews both. Returns it.
+fn renew_with_authority(namespace: &mut Namespace) -> String {
+    let mut issuer = Namespace { now_s: namespace.now_s, ..Namespace::empty() };
+    issuer.keep().unwrap();
+    let entries = ["tls.crt", "tls.key", "ca.crt"].map(|key| (key, issuer.file(Holder::Coordinator, key)));
+    namespace.supply("holdfast-coordinator-tls", &entries);
+    issuer.file(Holder::Coordinator, "tls.crt").to_owned()
+}
+
+#[test]
+fn a_supplied_certificates_new_authority_is_trusted_before_it_is_used() {
+    const PASS_S: u64 = 30;
+    // The second renewal comes during each step of the first, and after it.
+    for passes_between in 1..14 {
+        let mut namespace = Namespace::empty();
+        let first = renew_with_authority(&mut namespace);
+        namespace.keep().unwrap();
+
+        let mut states = vec![namespace.clone()];
+        let mut newest = String::new();
+        for pass in 0..passes_between + 12 {
+            if pass == 0 || pass == passes_between {
+                newest = renew_with_authority(&mut namespace);
+            }
+            namespace.now_s += PASS_S;
+            namespace.keep().unwrap();
+            states.push(namespace.clone());
+        }
+
+        // One pod may have the Secrets of any pass within the time that their delivery takes, and another the latest.
+        for window in states.windows((DELIVERY_S / PASS_S) as usize) {
+            let (earliest, latest) = (&window[0], window.last().unwrap());
+            assert!(earliest.reaches(latest) && latest.reaches(earliest), "{passes_between}");
+        }
+        assert_eq!(namespace.file(Holder::Coordinator, "tls.crt"), newest);
+        assert!(!namespace.trusts(Holder::Worker, &first, "localhost"));
+    }
+}
+
+#[test]
+fn an_expired_certificate_does_not_wait_for_its_successors_authority() {
+    let mut namespace = Namespace::empty();
+    renew_with_authority(&mut namespace);
+    namespace.keep().unwrap();
+
+    namespace.now_s += 400 * DAY_S;
+    let renewed = renew_with_authority(&mut namespace);
+    namespace.keep().unwrap();
+    assert_eq!(namespace.file(Holder::Coordinator, "tls.crt"), renewed);
+}
+
 #[test]
 fn users_come_from_a_secret_and_keep_their_hashes() {
     let mut namespace = Namespace::installed();
