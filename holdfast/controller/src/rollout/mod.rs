@@ -5,6 +5,9 @@
 //! lower one is down. The controller prevents that through the StatefulSet's `updateStrategy`, which the chart leaves
 //! unset. It does so as soon as a pod is down, because Kubernetes acts on a new template at once.
 //!
+//! A pod that is down with an old template is replaced by the controller. With the feature gate
+//! `MaxUnavailableStatefulSet`, Kubernetes may replace no pod at all while one is down, not even that one.
+//!
 //! Invariant: the controller changes only the default strategy, or one that it has set itself.
 
 #[cfg(test)]
@@ -201,17 +204,22 @@ pub async fn round(api: &Api) -> Result<(), Error> {
     let rollout = Rollout::read(api, set, count).await?;
     let wanted = rollout.strategy(present);
     wanted.replace(present, api, &rollout.set).await?;
-    if wanted == Strategy::Rolling || !rollout.is_under_way() {
+    if !rollout.is_under_way() {
         return Ok(());
     }
 
-    // The next pod gets the new template only if Kubernetes has seen `OnDelete`, which takes a round.
-    if (present, wanted) == (Strategy::OnDelete, Strategy::OnDelete)
+    // The next pod gets the new template only if Kubernetes has seen a strategy without a partition, which takes a round.
+    if present == wanted
+        && wanted != Strategy::Held
         && let Some((ordinal, pod)) = rollout.pod_to_replace()
     {
         Pod::delete(api, ordinal as u32, Some(&pod.metadata.uid)).await?;
         let message = format!("{} is down, so it gets the new template first", node_name(ordinal as u32));
         announce(api, "ReplacingPod", &message).await;
+    }
+
+    if wanted == Strategy::Rolling {
+        return Ok(());
     }
     Err(Error::RolloutHeld { nodes: rollout.down_nodes() })
 }

@@ -96,6 +96,15 @@ fn the_rollback_of_a_stuck_rollout_begins_with_the_stuck_pod() {
 }
 
 #[test]
+fn an_undone_rollout_replaces_the_highest_pod_without_a_hold() {
+    let rollback = rollout_to("a", &["a", "a", "b down"]);
+    assert_eq!((rollback.strategy(Rolling), replaced(&rollback)), (Rolling, Some(2)));
+
+    let begun_by_kubernetes = rollout_to("a", &["a", "a", "b down stopping"]);
+    assert_eq!(replaced(&begun_by_kubernetes), None);
+}
+
+#[test]
 fn no_pod_is_deleted_if_the_quorum_needs_it_or_the_new_template_may_be_broken() {
     let cases: [&[&str]; 4] = [
         &["a down", "a down", "a"],
