@@ -4,7 +4,7 @@
 
 use super::{Shutdown, WorkerConfig, conditions, random_part};
 use api::ErrorCode;
-use api::worker::{Drain, HEARTBEAT_INTERVAL_MS, ID_LABEL, Register, VERSION_MARK, Welcome};
+use api::worker::{ARCH_LABEL, Drain, HEARTBEAT_INTERVAL_MS, ID_LABEL, Register, VERSION_MARK, Welcome};
 use client::{Client, ClientError, Repeat};
 use program::percent_encode;
 use std::sync::OnceLock;
@@ -66,6 +66,7 @@ impl Registration {
     pub async fn register(&self) -> Result<Welcome, ClientError> {
         let mut labels = self.config.labels.clone();
         labels.entry(ID_LABEL.to_owned()).or_insert_with(|| self.config.worker_id.clone());
+        labels.entry(ARCH_LABEL.to_owned()).or_insert_with(|| std::env::consts::ARCH.to_owned());
         labels.insert(api::tree::LABEL.to_owned(), api::tree::LABEL_VALUE.to_owned());
         labels.insert(api::variables::LABEL.to_owned(), api::variables::LABEL_VALUE.to_owned());
         let body = Register {

@@ -2,6 +2,7 @@
 //!
 //! Each worker runs in its own namespaces, where its own disk is mounted over the developer's home folder.
 
+mod architectures;
 mod ci_jobs;
 mod copies;
 mod differences;

@@ -7,7 +7,7 @@ use api::ErrorCode;
 use api::outcome::{RecentOutcomes, WorkerOutcomes};
 use api::pool::{PoolLoad, Pools, WaitingTasks};
 use api::work::Work;
-use api::worker::{ID_LABEL, WorkerList, WorkerRecord};
+use api::worker::{ARCH_LABEL, ID_LABEL, WorkerList, WorkerRecord};
 use cli_base::style::Tone;
 use cli_base::{CliError, ClusterArgs, print};
 use client::Client;
@@ -142,11 +142,16 @@ fn tone(health: WorkerHealth) -> Tone {
 
 fn row(worker: &ListedWorker<'_>, is_terminal: bool) -> [String; 6] {
     let record = worker.record;
-    // A worker adds these labels itself, so the table leaves them out.
+    // The table leaves out the labels that a worker adds itself, except for an architecture that differs from ours.
+    let is_shown = |key: &str, value: &str| match key {
+        ID_LABEL | api::tree::LABEL | api::variables::LABEL => false,
+        ARCH_LABEL => value != std::env::consts::ARCH,
+        _ => true,
+    };
     let labels = record
         .labels
         .iter()
-        .filter(|(key, _)| ![ID_LABEL, api::tree::LABEL, api::variables::LABEL].contains(&key.as_str()))
+        .filter(|(key, value)| is_shown(key, value))
         .map(|(key, value)| format!("{key}={value}"));
     let resources = record.resources.iter().map(|(name, amount)| format!("{name}={amount}"));
     let state = if is_terminal { worker.state_in_words() } else { record.state.as_str() };

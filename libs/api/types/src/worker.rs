@@ -375,6 +375,9 @@ pub fn held_text(worker_id: &str, why: &str) -> String {
 /// one particular worker, or for any worker but one.
 pub const ID_LABEL: &str = "worker";
 
+/// The label whose value is the worker's processor architecture: `x86_64` or `aarch64`. Workers up to 0.4.0 lack it.
+pub const ARCH_LABEL: &str = "holdfast/arch";
+
 /// The label of a worker that takes only some tasks. Its value names another label of that worker, which a task must
 /// require. With `holdfast/only=job` and `job=17`, the worker takes the tasks that require `job=17`.
 pub const ONLY_LABEL: &str = "holdfast/only";

@@ -7,11 +7,12 @@ use crate::submit::waiting::WorkerNeeds;
 use crate::test_run::roster::takes_tests;
 use api::ErrorCode;
 use api::fleet::{FleetChanges, RunCheckIn, RunnerExit};
-use api::worker::{WorkerList, WorkerRecord};
-use cli_base::CliError;
+use api::worker::{ARCH_LABEL, WorkerList, WorkerRecord, satisfies};
+use cli_base::{CliError, print};
 use client::{Client, ClientError, Repeat};
 use runners::Runner;
 use std::collections::BTreeMap;
+use std::env::consts::ARCH;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -33,6 +34,7 @@ impl Run<'_> {
         let mut request = RunCheckIn::default();
         request.project = Some(project.to_owned());
         let fleet = self.fetch_changes(self.client, &request).await?;
+        self.prefer_own_architecture(&fleet.workers);
 
         let mut numbers = number_slots(&fleet.workers);
         self.context.slot_count = numbers.values().map(|range| range.end).max().unwrap_or(0);
@@ -55,6 +57,32 @@ impl Run<'_> {
             self.context.slots = slots;
         }
         Ok(())
+    }
+
+    /// If workers of several architectures could take the run, requires the client's. Only there do its packages and
+    /// programs run, and a test must not pass or fail by the worker that it happens to get.
+    fn prefer_own_architecture(&mut self, workers: &[WorkerRecord]) {
+        if self.command.workers_environment {
+            return;
+        }
+
+        let is_candidate = |worker: &&WorkerRecord| {
+            takes_tests(worker) && satisfies(&self.requirements, &worker.labels, &worker.resources)
+        };
+        let architectures =
+            workers.iter().filter(is_candidate).filter_map(|worker| worker.labels.get(ARCH_LABEL));
+        let (own, others): (Vec<&String>, Vec<&String>) = architectures.partition(|name| *name == ARCH);
+        let Some(other) = others.first() else { return };
+        if own.is_empty() {
+            return;
+        }
+
+        self.requirements.labels.insert(ARCH_LABEL.to_owned(), ARCH.to_owned());
+        self.screen.remark(&format!(
+            "leaving out {} of another architecture than this machine's {ARCH}; to test there, pass --label {ARCH_LABEL}={}",
+            print::counted(others.len(), "worker"),
+            print::visible(other)
+        ));
     }
 
     /// Waits until a worker can run the tests, while those show as demand. Fails if there is none after `patience`.
