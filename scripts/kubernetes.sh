@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Generates the Kustomize folders from the Helm chart, and checks the chart. It needs helm, but no cluster.
+# Generates the chart's copies and the Kustomize folders, and checks the chart. It needs helm, but no cluster.
 #
-#   scripts/kubernetes.sh generate    rewrite the generated files, after a change to the chart or to alerts/rules
+#   scripts/kubernetes.sh generate    rewrite the generated files, after a change to the chart, the alerts or the dashboards
 #   scripts/kubernetes.sh check       lint the chart, try wrong values, and see that the generated files are current
 #   scripts/kubernetes.sh example     print what the chart renders with every switch on
 set -euo pipefail
@@ -34,6 +34,13 @@ wrong_values=(
     'keda.prometheusUrl workers.pools.gpu.slots=4,workers.pools.gpu.autoscaling.maxReplicas=9'
     'slots keda.prometheusUrl=http://p,workers.pools.gpu.autoscaling.maxReplicas=9'
     'security.enabled security.enabled=false,service.type=LoadBalancer'
+    'service.allowedCidrs service.type=NodePort,service.allowedCidrs={192.0.2.0/24},networkPolicies.enabled=false'
+    'externalTrafficPolicy service.externalTrafficPolicy=Local'
+    'condition enabled=false'
+    'allPods.podLabels allPods.podLabels.app=mine'
+    'architecture workers.pools.arm.architecture=aarch64'
+    'nodeSelector workers.pools.arm.architecture=arm64,workers.pools.arm.nodeSelector.kubernetes\.io/arch=amd64'
+    'minReplicas workers.pools.gpu.replicas=3,workers.pools.gpu.autoscaling.maxReplicas=9'
     'ingress.host ingress.enabled=true'
     'monitor.config.public_url ingress.enabled=true,ingress.host=a.example,monitor.config.public_url=https://b.example'
 )
@@ -43,19 +50,20 @@ fail() {
     exit 1
 }
 
-# Shows Helm's messages only if it fails, because it always reports the chart's symbolic links.
-quiet_helm() { # ARGUMENTS...
-    helm "$@" 2>"$scratch/errors" || { grep -v 'symbolic link' "$scratch/errors" >&2; return 1; }
+render() { # ARGUMENTS...
+    helm template holdfast "$chart" --namespace holdfast --kube-version 1.34.0 "$@"
 }
 
-render() { # ARGUMENTS...
-    quiet_helm template holdfast "$chart" --namespace holdfast --kube-version 1.34.0 "$@"
+# The chart has copies instead of symbolic links, because Flux packs only regular files.
+copy_into_chart() {
+    rm -rf "${chart:?}"/{alerts,dashboards}
+    cp --parents alerts/alertmanager.yml alerts/rules/*.yml dashboards/*.json "$chart"
 }
 
 # Prints a rendered template without what Kustomize sets itself: the namespace, the image's tag and the config's hash.
 for_kustomize() { # FILE
     echo "# Generated from $chart by scripts/kubernetes.sh."
-    sed -e '/^# Source: /d' -e '/^$/d' -e '/^  namespace: /d' -e 's/image: "holdfast:.*/image: holdfast/' "$1" \
+    sed -e '/^# Source: /d' -e '/^$/d' -e '/^ *namespace: /d' -e 's/image: "holdfast:.*/image: holdfast/' "$1" \
         | sed -e '1{/^---$/d}' -e '/^      annotations:$/{N;/holdfast\/config: /d}'
 }
 
@@ -91,6 +99,22 @@ check_count() {
     [ "$changes" = $'holdfast/replicas: "5"\nreplicas: 5' ] || fail "The count must change only two lines, but it changes: $changes"
 }
 
+check_every_pod_is_placed() {
+    local pods tolerations
+    render --values "$example" >"$scratch/example"
+    pods=$(grep -c 'enableServiceLinks:' "$scratch/example")
+    tolerations=$(grep -c 'key: dedicated' "$scratch/example")
+    [ "$tolerations" = "$pods" ] || fail "Only $tolerations of $pods pods have the toleration of allPods."
+    grep -q 'kubernetes.io/arch: arm64' "$scratch/example" || fail "The pool arm does not select its architecture."
+}
+
+check_variable_is_replaced() {
+    local count
+    count=$(render --set 'image.repository=holdfast,monitor.env[0].name=HOLDFAST_CA,monitor.env[0].value=/mine' \
+        --show-only templates/monitor.yaml | grep -c 'name: HOLDFAST_CA$')
+    [ "$count" = 1 ] || fail "A variable that the chart and the user both set appears $count times."
+}
+
 check_wrong_values() {
     local case expected values
     for case in "${wrong_values[@]}"; do
@@ -104,11 +128,16 @@ check_wrong_values() {
 
 command -v helm >/dev/null || fail "helm is missing. Install it, for example from conda-forge's package kubernetes-helm."
 case "$*" in
-    generate) generate deploy ;;
+    generate)
+        copy_into_chart
+        generate deploy
+        ;;
     check)
-        quiet_helm lint "$chart" --strict --quiet --kube-version 1.34.0 --values "$example"
+        helm lint "$chart" --strict --quiet --kube-version 1.34.0 --values "$example"
         check_generated_files
         check_count
+        check_every_pod_is_placed
+        check_variable_is_replaced
         check_wrong_values
         ;;
     example) render --values "$example" ;;

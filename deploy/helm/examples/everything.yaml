@@ -20,6 +20,13 @@ ci:
   namespaces: [gitlab-runner, jenkins]
   client: {enabled: true}
 
+allPods:
+  nodeSelector: {kubernetes.io/arch: amd64}
+  tolerations:
+    - {key: dedicated, value: ci, effect: NoSchedule}
+hooks:
+  podAnnotations: {vault.hashicorp.com/agent-inject: "false"}
+
 coordinator:
   storage: {className: gp3}
   spread: {zones: DoNotSchedule}
@@ -44,6 +51,8 @@ workers:
         limits: {nvidia.com/gpu: 1}
       tolerations:
         - {key: nvidia.com/gpu, operator: Exists}
+    arm:
+      architecture: arm64
     browsers:
       replicas: 3
       volumes:

@@ -8,7 +8,7 @@ image:
   # Such as sha256:…; it takes the place of the tag.
   digest: ""
   pullPolicy: ""
-  # The names of Secrets for a private registry.
+  # The names of Secrets for a private registry. With `ci.client`, its namespace needs them too.
   pullSecrets: []
 
 # The number of Holdfast nodes, from 3 to 7. Only this value changes the membership; `kubectl scale` does not.
@@ -33,8 +33,10 @@ service:
   annotations: {}
   # More names under which clients reach it, such as a load balancer's. The certificates get them too.
   extraNames: []
-  # The address ranges outside Kubernetes that the NetworkPolicy admits.
+  # The address ranges outside Kubernetes that the NetworkPolicy and a load balancer admit.
   allowedCidrs: []
+  # The default, Local, keeps the clients' addresses. With Cluster, `allowedCidrs` must cover the machines too.
+  externalTrafficPolicy: ""
 
 networkPolicies:
   enabled: true
@@ -42,7 +44,7 @@ networkPolicies:
 ci:
   # Existing namespaces whose pods may run tests. Each gets a Secret and a ConfigMap, both named holdfast-ci.
   namespaces: []
-  # An idle pod in the first of them, holdfast-client-0, in which to try a suite.
+  # An idle pod in the first of them, holdfast-client-0, in which to try a suite. It also takes the keys of `allPods`.
   client:
     enabled: false
     # The default is the image of the pool `default`.
@@ -69,8 +71,15 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 
-# Each of the four programs below, and each pool, also takes these keys, which Kubernetes defines:
-# env, volumes, volumeMounts, nodeSelector, tolerations, affinity, priorityClassName, podLabels and podAnnotations.
+# For every pod: nodeSelector, tolerations, affinity, priorityClassName, podLabels and podAnnotations, as Kubernetes defines them.
+allPods: {}
+
+# For the pods of `helm test` and of the image check, which run where the controller does: podLabels and podAnnotations.
+# They have to end, so they decline the sidecars of Istio, Linkerd, Kuma and Consul. Decline any other here.
+hooks: {}
+
+# Each of the four programs below, and each pool, also takes env, volumes, volumeMounts and the keys of `allPods`.
+# Its tolerations add to those of `allPods`, and in a map its keys win. Its variables replace the chart's of the same name.
 
 coordinator:
   # Set the keys of docs/configuration.md as variables, as in `env: [{name: HOLDFAST_LOG_FORMAT, value: json}]`.
@@ -116,6 +125,8 @@ workers:
   defaults:
     # A full reference to an image with your test tools, built FROM Holdfast's. The default is Holdfast's own.
     image: ""
+    # amd64 or arm64. The default is any machine, which needs an image for each kind that you have.
+    architecture: ""
     replicas: 2
     # Tasks at a time in each pod. `auto` is one for each core of the CPU limit, or of the machine if there is no limit.
     slots: auto

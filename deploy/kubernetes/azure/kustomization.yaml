@@ -22,12 +22,14 @@ patches:
       - op: add
         path: /spec/type
         value: LoadBalancer
+      # Otherwise the NetworkPolicy sees the machines' addresses instead of the clients'.
+      - op: add
+        path: /spec/externalTrafficPolicy
+        value: Local
       - op: add
         path: /metadata/annotations
         value:
           service.beta.kubernetes.io/azure-load-balancer-internal: "true"
-          service.beta.kubernetes.io/azure-load-balancer-health-probe-protocol: http
-          service.beta.kubernetes.io/azure-load-balancer-health-probe-request-path: /api/health/ready
   - target:
       kind: NetworkPolicy
       name: coordinator

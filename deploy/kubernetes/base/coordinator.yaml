@@ -104,6 +104,15 @@ spec:
         runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app: coordinator
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       serviceAccountName: coordinator
       automountServiceAccountToken: true
       # On SIGTERM a node transfers leadership first, then ends its requests.

@@ -9,8 +9,12 @@ metadata:
     app.kubernetes.io/component: worker
 spec:
   replicas: 2
-  # A worker has no probe. Without this, one that fails at once would replace one that works.
+  # A worker has no probe. Without this, workers that fail at once would replace all that work.
   minReadySeconds: 5
+  # Old workers go first, so that a rollout needs no room for further pods.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 25%}
   selector:
     matchLabels:
       app: worker

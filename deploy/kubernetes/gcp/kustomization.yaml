@@ -22,6 +22,10 @@ patches:
       - op: add
         path: /spec/type
         value: LoadBalancer
+      # Otherwise the NetworkPolicy sees the machines' addresses instead of the clients'.
+      - op: add
+        path: /spec/externalTrafficPolicy
+        value: Local
       - op: add
         path: /metadata/annotations
         value:

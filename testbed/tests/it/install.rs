@@ -53,6 +53,21 @@ fn packages_images_and_the_manual_name_this_version() {
     }
 }
 
+/// Flux packs only regular files, so the chart has copies of what it ships.
+#[test]
+fn the_chart_has_current_copies_of_the_rules_and_dashboards() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let chart = root.join("deploy/helm/holdfast");
+    let links = process::run(Command::new("find").arg(&chart).args(["-type", "l"])).unwrap();
+    assert_eq!(links.trim(), "");
+
+    let checksums = |folder: &Path| {
+        let list = "sha256sum alerts/alertmanager.yml alerts/rules/*.yml dashboards/*.json";
+        process::run(Command::new("sh").args(["-c", list]).current_dir(folder)).unwrap()
+    };
+    assert_eq!(checksums(&chart), checksums(root), "run scripts/kubernetes.sh generate");
+}
+
 /// A user with an empty home; whatever was started is stopped with it.
 struct User {
     home: tempfile::TempDir,

@@ -79,20 +79,67 @@ coordinator-0, coordinator-1, coordinator-2, coordinator-3, coordinator-4, coord
 {{ toJson $pools }}
 {{- end }}
 
-{{/* The lines under a pod's `metadata`: (list LABELS ANNOTATIONS PROGRAM'S-VALUES). */}}
+{{/*
+A program's values as JSON, with those of `allPods` added: (list $ PROGRAM'S-VALUES). Lists add up. Of two maps with the
+same key, the program's wins.
+*/}}
+{{- define "holdfast.withAllPods" -}}
+{{- $program := deepCopy (last .) -}}
+{{- range $key, $shared := (first .).Values.allPods -}}
+  {{- $own := get $program $key -}}
+  {{- if not $own -}}
+    {{- $_ := set $program $key $shared -}}
+  {{- else if kindIs "slice" $shared -}}
+    {{- $_ := set $program $key (concat $shared $own) -}}
+  {{- else if kindIs "map" $shared -}}
+    {{- range $name, $value := $shared -}}
+      {{- if not (hasKey $own $name) -}}
+        {{- $_ := set $own $name $value -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{ toJson $program }}
+{{- end }}
+
+{{/* The lines under a pod's `metadata`: (list $ LABELS ANNOTATIONS PROGRAM'S-VALUES). */}}
 {{- define "holdfast.podMetadata" -}}
-{{- $program := index . 2 -}}
+{{- $program := include "holdfast.withAllPods" (list (first .) (last .)) | fromJson -}}
 labels:
-  {{- merge (dict) (index . 0) ($program.podLabels | default dict) | toYaml | nindent 2 }}
-{{- with merge (dict) (index . 1) ($program.podAnnotations | default dict) }}
+  {{- merge (dict) (index . 1) ($program.podLabels | default dict) | toYaml | nindent 2 }}
+{{- with merge (dict) (index . 2) ($program.podAnnotations | default dict) }}
 annotations:
   {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{/* What every pod's `spec` has: (list $ PROGRAM'S-VALUES). */}}
+{{/*
+The same for a pod that has to end: (list $ APP ANNOTATIONS). A sidecar would keep it running, so it declines those of the
+usual service meshes.
+*/}}
+{{- define "holdfast.hookMetadata" -}}
+{{- $root := first . -}}
+{{- $labels := dict "app" (index . 1) "sidecar.istio.io/inject" "false" "kuma.io/sidecar-injection" "disabled" -}}
+{{- $annotations := dict "linkerd.io/inject" "disabled" "consul.hashicorp.com/connect-inject" "false" -}}
+{{- $hooks := $root.Values.hooks | default dict -}}
+{{- $labels = mergeOverwrite $labels ($hooks.podLabels | default dict) -}}
+{{- $annotations = mergeOverwrite $annotations ($hooks.podAnnotations | default dict) (last .) -}}
+{{ include "holdfast.podMetadata" (list $root $labels $annotations (pick $root.Values.controller "podLabels")) }}
+{{- end }}
+
+{{/* What every pod's `spec` has: (list $ PROGRAM'S-VALUES). With `avoids`, it prefers a machine without a pod of that app. */}}
 {{- define "holdfast.podSpec" -}}
 {{- $root := first . -}}
+{{- $program := include "holdfast.withAllPods" . | fromJson -}}
+{{- with $program.architecture -}}
+  {{- $_ := set $program "nodeSelector" (merge (dict "kubernetes.io/arch" .) ($program.nodeSelector | default dict)) -}}
+{{- end -}}
+{{- with $program.avoids -}}
+  {{- $key := "preferredDuringSchedulingIgnoredDuringExecution" -}}
+  {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app" .)) -}}
+  {{- $terms := append (dig "affinity" "podAntiAffinity" $key list $program) (dict "weight" 100 "podAffinityTerm" $term) -}}
+  {{- $program = mergeOverwrite $program (dict "affinity" (dict "podAntiAffinity" (dict $key $terms))) -}}
+{{- end -}}
 # Kubernetes would set HOLDFAST_PORT and others for the Service holdfast.
 enableServiceLinks: false
 securityContext:
@@ -103,8 +150,10 @@ imagePullSecrets:
   - name: {{ quote . }}
   {{- end }}
 {{- end }}
-{{- with pick (last .) "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
-{{ toYaml . }}
+{{- range $key := list "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+{{- with get $program $key }}
+{{ toYaml (dict $key .) }}
+{{- end }}
 {{- end }}
 {{- end }}
 
@@ -186,6 +235,7 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: {{ last . }}
+    namespace: {{ quote (first .).Release.Namespace }}
 {{- end }}
 
 {{/* The variables with which `holdfast` reaches the cluster from any namespace, as the lines of a YAML map. */}}

@@ -9,6 +9,9 @@
 
 {{- $pools := include "holdfast.pools" . | fromJson -}}
 
+{{- if eq (toString .Values.enabled) "false" -}}
+  {{- fail "enabled=false can't switch the chart off by itself. In the parent's Chart.yaml, give the dependency `condition: holdfast.enabled`." -}}
+{{- end -}}
 {{- if not .Values.image.repository -}}
   {{- fail "image.repository is not set. Build Holdfast's image, push it to your registry, and pass --set image.repository=REGISTRY/holdfast." -}}
 {{- end -}}
@@ -31,6 +34,12 @@
 {{- if and (ne .Values.service.type "ClusterIP") .Values.networkPolicies.enabled (not .Values.service.allowedCidrs) -}}
   {{- fail (printf "service.type %s needs service.allowedCidrs, or the NetworkPolicy blocks its clients." .Values.service.type) -}}
 {{- end -}}
+{{- if and .Values.service.allowedCidrs (not .Values.networkPolicies.enabled) (ne .Values.service.type "LoadBalancer") -}}
+  {{- fail "service.allowedCidrs needs networkPolicies.enabled or a LoadBalancer, or nothing keeps other addresses out." -}}
+{{- end -}}
+{{- if and .Values.service.externalTrafficPolicy (eq .Values.service.type "ClusterIP") -}}
+  {{- fail "service.externalTrafficPolicy needs the service.type NodePort or LoadBalancer." -}}
+{{- end -}}
 {{- if and .Values.ingress.enabled (not .Values.ingress.host) -}}
   {{- fail "ingress.enabled needs ingress.host, the name under which people open the cluster view." -}}
 {{- end -}}
@@ -50,7 +59,14 @@
   {{- if hasKey ($pool.labels | default dict) "pool" -}}
     {{- fail (printf "%s.labels can't set `pool`, because the chart sets pool=%s." $key $name) -}}
   {{- end -}}
+  {{- $selected := get ($pool.nodeSelector | default dict) "kubernetes.io/arch" -}}
+  {{- if and $pool.architecture $selected (ne $selected $pool.architecture) -}}
+    {{- fail (printf "%s.architecture is %s, but its nodeSelector asks for %s." $key $pool.architecture $selected) -}}
+  {{- end -}}
   {{- with $pool.autoscaling -}}
+    {{- if hasKey (get $.Values.workers.pools $name) "replicas" -}}
+      {{- fail (printf "%s.replicas has no effect with autoscaling. Use autoscaling.minReplicas." $key) -}}
+    {{- end -}}
     {{- if not $.Values.keda.prometheusUrl -}}
       {{- fail (printf "%s.autoscaling needs keda.prometheusUrl, where KEDA reads the demand." $key) -}}
     {{- end -}}
@@ -60,6 +76,21 @@
     {{- if gt (int .minReplicas) (int .maxReplicas) -}}
       {{- fail (printf "%s.autoscaling.minReplicas is above its maxReplicas." $key) -}}
     {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- range $key, $pod := merge (pick .Values "allPods" "hooks") $programs -}}
+  {{- if hasKey ($pod.podLabels | default dict) "app" -}}
+    {{- fail (printf "%s.podLabels can't set `app`, by which the chart selects its pods." $key) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- /* A tool that packs the chart may leave files out. */ -}}
+{{- $shipped := dict "rules" "alerts/rules/*.yml" "dashboards" "dashboards/*.json" "alertmanager.route" "alerts/alertmanager.yml" -}}
+{{- $switches := merge (dict "alertmanager.route" .Values.monitoring.alertmanager.route) .Values.monitoring -}}
+{{- range $switch, $pattern := $shipped -}}
+  {{- if and (get $switches $switch).enabled (not ($.Files.Glob $pattern)) -}}
+    {{- fail (printf "monitoring.%s.enabled needs the chart's files %s, which this copy of the chart lacks." $switch $pattern) -}}
   {{- end -}}
 {{- end -}}
 

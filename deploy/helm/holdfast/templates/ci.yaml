@@ -56,8 +56,8 @@ spec:
       app: holdfast-client
   template:
     metadata:
-      labels:
-        app: holdfast-client
+      {{- $annotations := dict "kubectl.kubernetes.io/default-container" "client" }}
+      {{- include "holdfast.podMetadata" (list . (dict "app" "holdfast-client") $annotations $client) | nindent 6 }}
     spec:
       {{- include "holdfast.podSpec" (list . $client) | nindent 6 }}
       automountServiceAccountToken: false

@@ -1,7 +1,6 @@
 {{- $controller := .Values.controller -}}
 {{- $backups := .Values.backups -}}
 {{- $labels := dict "app" "controller" -}}
-{{- $scheme := include "holdfast.scheme" . -}}
 {{ include "holdfast.account" (list . "controller") }}
 ---
 # Kubernetes can't limit `create` or `list` to names.
@@ -105,7 +104,7 @@ spec:
       app: controller
   template:
     metadata:
-      {{- include "holdfast.podMetadata" (list $labels (dict) $controller) | nindent 6 }}
+      {{- include "holdfast.podMetadata" (list . $labels (dict) $controller) | nindent 6 }}
     spec:
       {{- include "holdfast.podSpec" (list . $controller) | nindent 6 }}
       serviceAccountName: controller
@@ -136,25 +135,7 @@ spec:
             {{- end }}
           # Also for `holdfast` in this container, where operators give their orders.
           env:
-            - name: HOLDFAST_COORDINATORS
-              value: {{ include "holdfast.coordinators" . }}
-            - name: HOLDFAST_MONITOR
-              value: {{ $scheme }}://monitor:8090
-            - name: HOLDFAST_RECOVERY
-              value: {{ $scheme }}://recovery:8070
-            {{- if .Values.security.enabled }}
-            - name: HOLDFAST_CA
-              value: /run/holdfast/ca.crt
-            - name: HOLDFAST_TOKEN_FILE
-              value: /run/holdfast/token
-            - name: HOLDFAST_MONITOR_TOKEN_FILE
-              value: /run/holdfast/monitor.token
-            - name: HOLDFAST_RECOVERY_TOKEN_FILE
-              value: /run/holdfast/recovery.token
-            {{- end }}
-            {{- with $controller.env }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "holdfast.env" (list (include "holdfast.controllerVariables" .) $controller.env) | nindent 12 }}
           ports:
             - containerPort: 8060
               name: http

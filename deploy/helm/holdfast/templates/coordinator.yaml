@@ -1,66 +1,10 @@
 {{- $node := .Values.coordinator -}}
 {{- $labels := dict "app" "coordinator" -}}
 
-{{- /* What the node's container and its init container share. Overlays patch `env` by index, so add only at its end. */ -}}
+{{- /* What the node's container and its init container share. */ -}}
 {{- define "holdfast.nodeEnvironment" -}}
-{{- $namespace := .Release.Namespace -}}
-{{- $names := list "holdfast" -}}
-{{- range list $namespace (print $namespace ".svc") (print $namespace ".svc." .Values.clusterDomain) -}}
-  {{- $names = concat $names (list (print "holdfast." .) (print "$(HOST).coordinator." .)) -}}
-{{- end -}}
 env:
-  - name: NODE_ID
-    valueFrom:
-      fieldRef:
-        fieldPath: metadata.name
-  - name: HOST
-    valueFrom:
-      fieldRef:
-        fieldPath: metadata.name
-  - name: PORT
-    value: "8080"
-  - name: DATA_DIR
-    value: /data
-  - name: ENABLE_REDUNDANCY
-    value: "true"
-  # The first three, whatever the count. Further nodes join through them.
-  - name: PEERS
-    value: {{ include "holdfast.firstNodes" "" }}
-  # For requests by these names.
-  - name: HOLDFAST_HOST_NAMES
-    value: {{ concat $names .Values.service.extraNames | toJson | squote }}
-  # A pod's bare name resolves nowhere else.
-  - name: HOLDFAST_HOST
-    value: $(HOST).coordinator
-  # PEERS need not list every member.
-  - name: HOLDFAST_PEERS_ARE_SEEDS
-    value: "true"
-  {{- if .Values.security.enabled }}
-  - name: HOLDFAST_ENABLE_AUTH
-    value: "true"
-  - name: HOLDFAST_AUTH_USERS
-    valueFrom:
-      secretKeyRef:
-        name: holdfast-coordinator
-        key: users.json
-  - name: HOLDFAST_JWT_KEYRING_FILE
-    value: /etc/holdfast/secret/token.keyring
-  - name: HOLDFAST_CLUSTER_KEYRING_FILE
-    value: /etc/holdfast/secret/cluster.keyring
-  - name: HOLDFAST_ENABLE_TLS
-    value: "true"
-  - name: HOLDFAST_CERT_PATH
-    value: /etc/holdfast/secret/tls.crt
-  - name: HOLDFAST_KEY_PATH
-    value: /etc/holdfast/secret/tls.key
-  - name: HOLDFAST_CA_PATH
-    value: /etc/holdfast/secret/ca.crt
-  - name: HOLDFAST_CA
-    value: /etc/holdfast/secret/ca.crt
-  {{- end }}
-  {{- with .Values.coordinator.env }}
-  {{- toYaml . | nindent 2 }}
-  {{- end }}
+  {{- include "holdfast.env" (list (include "holdfast.nodeVariables" .) .Values.coordinator.env) | nindent 2 }}
 volumeMounts:
   - name: data
     mountPath: /data
@@ -111,6 +55,10 @@ metadata:
 spec:
   {{- if ne .Values.service.type "ClusterIP" }}
   type: {{ .Values.service.type }}
+  externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy | default "Local" }}
+  {{- end }}
+  {{- if and (eq .Values.service.type "LoadBalancer") .Values.service.allowedCidrs }}
+  loadBalancerSourceRanges: {{ toJson .Values.service.allowedCidrs }}
   {{- end }}
   selector:
     app: coordinator
@@ -167,9 +115,10 @@ spec:
   template:
     metadata:
       {{- $annotations := dict "kubectl.kubernetes.io/default-container" "coordinator" }}
-      {{- include "holdfast.podMetadata" (list $labels $annotations $node) | nindent 6 }}
+      {{- include "holdfast.podMetadata" (list . $labels $annotations $node) | nindent 6 }}
     spec:
-      {{- include "holdfast.podSpec" (list . $node) | nindent 6 }}
+      {{- /* The scheduler ignores all soft constraints on a machine without a zone, but not an anti-affinity. */}}
+      {{- include "holdfast.podSpec" (list . (merge (dict "avoids" "coordinator") $node)) | nindent 6 }}
       serviceAccountName: coordinator
       automountServiceAccountToken: true
       # On SIGTERM a node transfers leadership first, then ends its requests.

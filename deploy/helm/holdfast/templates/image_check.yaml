@@ -24,10 +24,7 @@ spec:
   ttlSecondsAfterFinished: 60
   template:
     metadata:
-      {{- /* A service mesh's sidecar would keep the Job from finishing. */}}
-      {{- $labels := dict "app" "image-check" "sidecar.istio.io/inject" "false" }}
-      {{- $annotations := dict "linkerd.io/inject" "disabled" }}
-      {{- include "holdfast.podMetadata" (list $labels $annotations (pick .Values.controller "podLabels")) | nindent 6 }}
+      {{- include "holdfast.hookMetadata" (list . "image-check" (dict)) | nindent 6 }}
     spec:
       {{- include "holdfast.podSpec" (list . .Values.controller) | nindent 6 }}
       automountServiceAccountToken: false

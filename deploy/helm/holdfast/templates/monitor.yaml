@@ -32,7 +32,7 @@ spec:
   template:
     metadata:
       {{- $annotations := ternary (dict "holdfast/config" (sha256sum $config)) (dict) $hasConfig }}
-      {{- include "holdfast.podMetadata" (list $labels $annotations $monitor) | nindent 6 }}
+      {{- include "holdfast.podMetadata" (list . $labels $annotations $monitor) | nindent 6 }}
     spec:
       {{- include "holdfast.podSpec" (list . $monitor) | nindent 6 }}
       automountServiceAccountToken: false
@@ -51,28 +51,7 @@ spec:
             - --config={{ include "holdfast.configFolder" . }}/monitor.json
             {{- end }}
           env:
-            # For `holdfast` in this container.
-            - name: HOLDFAST_COORDINATORS
-              value: {{ include "holdfast.coordinators" . }}
-            {{- if .Values.security.enabled }}
-            - name: HOLDFAST_CA
-              value: /etc/holdfast/secret/ca.crt
-            - name: HOLDFAST_TOKEN_FILE
-              value: /etc/holdfast/secret/token
-            - name: HOLDFAST_MONITOR
-              value: https://localhost:8090
-            - name: HOLDFAST_MONITOR_TOKEN_FILE
-              value: /etc/holdfast/secret/access.token
-            # For the monitor itself.
-            - name: HOLDFAST_AUTH_USERS
-              valueFrom:
-                secretKeyRef:
-                  name: holdfast-monitor
-                  key: users.json
-            {{- end }}
-            {{- with $monitor.env }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "holdfast.env" (list (include "holdfast.monitorVariables" .) $monitor.env) | nindent 12 }}
           ports:
             - containerPort: 8090
               name: http

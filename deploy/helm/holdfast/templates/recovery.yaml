@@ -82,7 +82,7 @@ spec:
   template:
     metadata:
       {{- $annotations := dict "holdfast/config" (include "holdfast.recoveryConfig" . | sha256sum) }}
-      {{- include "holdfast.podMetadata" (list $labels $annotations $daemon) | nindent 6 }}
+      {{- include "holdfast.podMetadata" (list . $labels $annotations $daemon) | nindent 6 }}
     spec:
       {{- include "holdfast.podSpec" (list . $daemon) | nindent 6 }}
       serviceAccountName: recovery
@@ -105,25 +105,7 @@ spec:
           {{- end }}
           # For `holdfast` in this container.
           env:
-            - name: HOLDFAST_RECOVERY_TOKEN_FILE
-              value: {{ ternary "/etc/holdfast/secret/webhook.token" "/data/webhook_token" .Values.security.enabled }}
-            - name: HOLDFAST_COORDINATORS
-              value: {{ include "holdfast.coordinators" . }}
-            - name: HOLDFAST_MONITOR
-              value: {{ include "holdfast.scheme" . }}://monitor:8090
-            {{- if .Values.security.enabled }}
-            - name: HOLDFAST_RECOVERY
-              value: https://localhost:8070
-            - name: HOLDFAST_CA
-              value: /etc/holdfast/secret/ca.crt
-            - name: HOLDFAST_TOKEN_FILE
-              value: /etc/holdfast/secret/token
-            - name: HOLDFAST_MONITOR_TOKEN_FILE
-              value: /etc/holdfast/secret/monitor.token
-            {{- end }}
-            {{- with $daemon.env }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "holdfast.env" (list (include "holdfast.recoveryVariables" .) $daemon.env) | nindent 12 }}
           ports:
             - containerPort: 8070
               name: http

@@ -18,14 +18,18 @@ spec:
   {{- if not $pool.autoscaling }}
   replicas: {{ int $pool.replicas }}
   {{- end }}
-  # A worker has no probe. Without this, one that fails at once would replace one that works.
+  # A worker has no probe. Without this, workers that fail at once would replace all that work.
   minReadySeconds: 5
+  # Old workers go first, so that a rollout needs no room for further pods.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 25%}
   selector:
     matchLabels:
       app: {{ $pool.app }}
   template:
     metadata:
-      {{- include "holdfast.podMetadata" (list $labels (dict) $pool) | nindent 6 }}
+      {{- include "holdfast.podMetadata" (list $ $labels (dict) $pool) | nindent 6 }}
     spec:
       {{- include "holdfast.podSpec" (list $ $pool) | nindent 6 }}
       automountServiceAccountToken: false
@@ -52,21 +56,7 @@ spec:
             - {{ quote . }}
             {{- end }}
           env:
-            - name: HOLDFAST_COORDINATORS
-              value: {{ include "holdfast.coordinators" $ }}
-            {{- if $.Values.security.enabled }}
-            - name: HOLDFAST_CA
-              value: /etc/holdfast/secret/ca.crt
-            # The worker hides this variable from the tests. It could not hide a file.
-            - name: HOLDFAST_TOKEN
-              valueFrom:
-                secretKeyRef:
-                  name: holdfast-worker
-                  key: token
-            {{- end }}
-            {{- with $pool.env }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "holdfast.env" (list (include "holdfast.workerVariables" $) $pool.env) | nindent 12 }}
           {{- if or $.Values.security.enabled $pool.volumeMounts }}
           volumeMounts:
             {{- if $.Values.security.enabled }}

@@ -10,10 +10,9 @@ apiVersion: v1
 kind: Pod
 metadata:
   {{- include "holdfast.metadata" (list . "holdfast-test") | nindent 2 }}
-  annotations:
-    helm.sh/hook: test
-    # The pod stays until the next test, so that `helm test --logs` can read it.
-    helm.sh/hook-delete-policy: before-hook-creation
+  {{- /* The pod stays until the next test, so that `helm test --logs` can read it. */}}
+  {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
+  {{- include "holdfast.hookMetadata" (list . "helm-test" $hook) | nindent 2 }}
 spec:
   {{- include "holdfast.podSpec" (list . .Values.controller) | nindent 2 }}
   automountServiceAccountToken: false
