@@ -5,13 +5,17 @@ FROM ${BASE}
 ARG PACKAGES=""
 # The public authorities, for webhooks and collectors elsewhere.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates ${PACKAGES} && rm -rf /var/lib/apt/lists/*
-COPY release/root/usr/bin/ /usr/bin/
-COPY release/root/usr/lib/holdfast/ /usr/lib/holdfast/
+# The builder sets this to amd64 or arm64, by its --platform.
+ARG TARGETARCH
+ARG FILES=release/root${TARGETARCH:+-$TARGETARCH}
+COPY ${FILES}/usr/bin/ /usr/bin/
+COPY ${FILES}/usr/lib/holdfast/ /usr/lib/holdfast/
 COPY deploy/as-holdfast /usr/bin/as-holdfast
 RUN groupadd --gid 10001 holdfast && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /data holdfast \
     && install -d -o holdfast -g holdfast -m 700 /data
 # A container's default seccomp filter refuses namespaces, so a worker unpacks a project at the path that its client has.
-RUN install -d -o holdfast -g holdfast -m 755 /home /builds /workspace
+# These folders are open to every user, because a platform such as OpenShift chooses the id.
+RUN install -d -o holdfast -g holdfast -m 1777 /home /builds /workspace
 WORKDIR /data
 EXPOSE 8080 9090
 STOPSIGNAL SIGTERM

@@ -3,7 +3,47 @@
 
 cargo_deb_version=3.8.0
 cargo_zigbuild_version=0.24.1
-release_target=x86_64-unknown-linux-gnu
+
+# Sets the names that Debian and containers, npm, and compilers and wheels have for the release's architecture.
+choose_architecture() { # NAME
+    case "$1" in
+        amd64 | x86_64 | x64) release_arch=amd64 release_platform=linux-x64 release_machine=x86_64 ;;
+        arm64 | aarch64) release_arch=arm64 release_platform=linux-arm64 release_machine=aarch64 ;;
+        *) fail "a release is for amd64 or arm64, not for: $1" ;;
+    esac
+    release_target=$release_machine-unknown-linux-gnu
+    release_root=release/root-$release_arch
+}
+
+is_cross_build() { [ "$release_platform" != "$(platform)" ]; }
+
+# Checks the tools for another architecture, fetches its DuckDB, and points the build at that.
+prepare_cross_build() {
+    local folder=$root/.duckdb/$release_platform strip=$release_machine-linux-gnu-strip
+    [ -d "$(rustc --print target-libdir --target "$release_target")" ] \
+        || fail "Rust has no standard library for $release_arch. Run: rustup target add $release_target"
+    command -v "$strip" >/dev/null || fail "$strip is missing (Debian package binutils-${release_machine/_/-}-linux-gnu)"
+    if [ ! -f "$folder/libduckdb.so" ] || [ "$(sha256_of "$folder/libduckdb.so")" != "$(pinned_hash "$release_platform")" ]; then
+        library_from_npm "$release_platform" "$folder" || fail "could not fetch DuckDB for $release_arch; that needs npm and a registry"
+    fi
+
+    # The shells' completions are printed by a command that runs on this machine.
+    build_programs debug
+    export DUCKDB_LIB_DIR=$folder
+}
+
+# Empties release/ of all but this version's files for the other architecture.
+clear_release_folder() { # VERSION
+    local path
+    mkdir -p release
+    for path in release/*; do
+        case "${path#release/}" in
+            *"$release_arch"* | *"$release_platform"* | *"$release_machine"*) rm -rf "$path" ;;
+            root-* | *[-_]"$1"-*) ;;
+            *) rm -rf "$path" ;;
+        esac
+    done
+}
 
 # Prints the path of an llvm-profdata with rustc's version of LLVM: rustup's, or conda-forge's.
 profile_merger() {
@@ -51,8 +91,8 @@ build_with_pgo() {
         || fail "the compiler ignored $counts/merged.profdata: make the two builds in scripts/release.sh agree"
 }
 
-# The Debian package says which file goes where. Everything else is made of its content, in release/root.
-make_debian_package() { # FOLDER-OF-THE-PROGRAMS CARGO-DEB-ARGUMENTS...
+# The Debian package says which file goes where. Everything else is made of its content, in release/root-ARCH.
+make_debian_package() { # FOLDER-OF-PROGRAMS-THAT-RUN-HERE CARGO-DEB-ARGUMENTS...
     local shell
     if [ ! -x ".tools/cargo-deb/bin/cargo-deb" ]; then
         # Only its compressor has work to do.
@@ -68,19 +108,29 @@ make_debian_package() { # FOLDER-OF-THE-PROGRAMS CARGO-DEB-ARGUMENTS...
     cp "${DUCKDB_LIB_DIR:-.duckdb}/libduckdb.so" release/
     .tools/cargo-deb/bin/cargo-deb --no-build --locked -p coordinator "${@:2}" --output release
     rm -r release/libduckdb.so release/completions
-    dpkg-deb -x release/*.deb release/root
+    dpkg-deb -x release/*_"$release_arch".deb "$release_root"
 }
 
 # What people install.
 release() {
-    local profile version name tool wheel_platform=manylinux_2_31_x86_64
-    case "$*" in
-        '' | '--profile release' | --profile=release) profile=release ;;
-        '--profile debug' | --profile=debug) profile=debug ;;
-        --pgo) profile=dist ;;
-        *) fail "release takes --pgo, --profile debug or nothing, not: $*" ;;
-    esac
-    [ "$(platform)" = linux-x64 ] || fail "releases are made on Linux with an x86-64 processor"
+    local profile=release architecture version name tool runs_here wheel_platform
+    architecture=$(uname -m)
+    while [ $# -gt 0 ]; do
+        case "$1" in
+            --pgo) profile=dist ;;
+            --profile) profile=$(profile_among "$1" "${2:-}"); shift ;;
+            --profile=*) profile=$(profile_among "$1") ;;
+            --arch) [ $# -ge 2 ] || fail "--arch wants amd64 or arm64"; architecture=$2; shift ;;
+            --arch=*) architecture=${1#*=} ;;
+            *) fail "release takes --arch amd64|arm64, and --pgo or --profile debug, not: $1" ;;
+        esac
+        shift
+    done
+    [[ $(platform) == linux-* ]] || fail "releases are made on Linux, with an x86-64 or arm64 processor"
+    choose_architecture "$architecture"
+    if is_cross_build && [ "$profile" != release ]; then
+        fail "--pgo and --profile debug work only for this machine's architecture, not for $release_arch"
+    fi
     for tool in python3 dpkg-deb; do
         command -v "$tool" >/dev/null || fail "a release needs $tool, which is missing"
     done
@@ -89,20 +139,30 @@ release() {
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
     if [ "$profile" = debug ]; then
         build_programs debug
-        rm -rf release
+        clear_release_folder "$version"
         make_debian_package "$(target_folder)/debug" --profile dev --fast
-        wheel_platform=linux_x86_64
+        wheel_platform=linux_$release_machine
     else
+        runs_here=$(target_folder)/$release_target/$profile
+        if is_cross_build; then
+            prepare_cross_build
+            runs_here=$(target_folder)/debug
+        fi
         HOLDFAST_BUILD="$version ($(git describe --always --dirty --abbrev=10))"
         export HOLDFAST_BUILD
         if [ "$profile" = dist ]; then build_with_pgo; else build_portable release --bins; fi
-        rm -rf release
-        make_debian_package "$(target_folder)/$release_target/$profile" --profile "$profile" --target "$release_target"
+        clear_release_folder "$version"
+        make_debian_package "$runs_here" --profile "$profile" --target "$release_target"
+        wheel_platform=manylinux_2_31_$release_machine
     fi
 
-    name=holdfast-$version-linux-x64
-    cp release/root/usr/bin/holdfast "release/$name"
-    tar -C release/root --owner=0 --group=0 --transform "s|^\./usr|$name|" -czf "release/$name.tar.gz" ./usr
-    python3 -B scripts/wheels.py release/root/usr "$wheel_platform" release
-    (cd release && sha256sum ./*.deb ./*.tar.gz ./*.whl "$name" | sed 's|\./||' >SHA256SUMS && cat SHA256SUMS)
+    name=holdfast-$version-$release_platform
+    cp "$release_root/usr/bin/holdfast" "release/$name"
+    tar -C "$release_root" --owner=0 --group=0 --transform "s|^\./usr|$name|" -czf "release/$name.tar.gz" ./usr
+    python3 -B scripts/wheels.py "$release_root/usr" "$wheel_platform" release
+
+    # A builder of images that names no architecture takes this machine's files.
+    choose_architecture "$(uname -m)"
+    [ ! -d "$release_root" ] || ln -s "${release_root#release/}" release/root
+    (cd release && sha256sum holdfast* | tee SHA256SUMS)
 }

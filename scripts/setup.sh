@@ -5,7 +5,13 @@
 # those of the library file itself, so it does not matter which way it came.
 duckdb_version=1.5.6
 duckdb_package_version=1.5.6-r.1
-duckdb_sha256_linux_x64=3f4962cdd266eab2b479a5b5a4a6d063d279b2954ae814ed00385d553b747633
+
+pinned_hash() { # PLATFORM; prints nothing if none is pinned for it
+    case "$1" in
+        linux-x64) echo 3f4962cdd266eab2b479a5b5a4a6d063d279b2954ae814ed00385d553b747633 ;;
+        linux-arm64) echo 23686593dba4ec22c6e581bb1c843b3964e84c4bc4d0063d8b4daddd2e20e30a ;;
+    esac
+}
 
 sha256_of() {
     if command -v sha256sum >/dev/null; then sha256sum "$1" | cut -d' ' -f1
@@ -27,10 +33,7 @@ library_name() { if [ "$(uname -s)" = Darwin ]; then echo libduckdb.dylib; else 
 # The hash that the library here must have: the pinned one, or, where none is pinned, the one that
 # was recorded when it was downloaded.
 expected_hash() {
-    case "$(platform)" in
-        linux-x64) echo "$duckdb_sha256_linux_x64" ;;
-        *) cat .duckdb/sha256 2>/dev/null || true ;;
-    esac
+    pinned_hash "$(platform)" | grep . || cat .duckdb/sha256 2>/dev/null || true
 }
 
 library_is_right() {
@@ -40,38 +43,39 @@ library_is_right() {
     [ -f "$file" ] && [ -n "$expected" ] && [ "$(sha256_of "$file")" = "$expected" ]
 }
 
-install_library() { # FILE: moved into place in one step, so that no half file is ever linked
-    mkdir -p .duckdb
-    cp "$1" ".duckdb/incoming.$$"
-    mv -f ".duckdb/incoming.$$" ".duckdb/$(library_name)"
+install_library() { # FILE FOLDER: moved into place in one step, so that no half file is ever linked
+    mkdir -p "$2"
+    cp "$1" "$2/incoming.$$"
+    mv -f "$2/incoming.$$" "$2/$(library_name)"
 }
 
 # Way 1: the npm package. npm checks the package's integrity, we check the library's hash.
-library_from_npm() {
-    [ "$(platform)" = linux-x64 ] || return 1
+library_from_npm() { # PLATFORM FOLDER
+    local package=@duckdb/node-bindings-$1@$duckdb_package_version pinned folder found
+    pinned=$(pinned_hash "$1")
+    [ -n "$pinned" ] || return 1
     command -v npm >/dev/null || { say "  npm is not here"; return 1; }
-    local folder found
+
     folder=$(mktemp -d)
-    say "  from npm: @duckdb/node-bindings-linux-x64@$duckdb_package_version (24 MB)"
-    if ! (cd "$folder" && npm pack --silent "@duckdb/node-bindings-linux-x64@$duckdb_package_version" >npm.log 2>&1 \
-        && tar xzf ./*.tgz package/libduckdb.so); then
+    say "  from npm: $package (24 MB)"
+    if ! (cd "$folder" && npm pack --silent "$package" >npm.log 2>&1 && tar xzf ./*.tgz package/libduckdb.so); then
         tail -n 3 "$folder/npm.log" 2>/dev/null || true
         rm -rf "$folder"
         return 1
     fi
     found=$(sha256_of "$folder/package/libduckdb.so")
-    if [ "$found" != "$duckdb_sha256_linux_x64" ]; then
+    if [ "$found" != "$pinned" ]; then
         rm -rf "$folder"
-        fail "the library from npm has sha256 $found, expected $duckdb_sha256_linux_x64; not used"
+        fail "the library from npm has sha256 $found, expected $pinned; not used"
     fi
-    install_library "$folder/package/libduckdb.so"
+    install_library "$folder/package/libduckdb.so" "$2"
     rm -rf "$folder"
 }
 
 # Way 2: the download that libduckdb-sys does by itself. It only does it where DUCKDB_LIB_DIR is not
 # set, so cargo is run from a folder outside this one, where .cargo/config.toml is not read.
 library_from_crate() {
-    local elsewhere found
+    local elsewhere found pinned
     elsewhere=$(mktemp -d)
     say "  by the crate's own download of DuckDB $duckdb_version"
     if ! (cd "$elsewhere" && env -u DUCKDB_LIB_DIR DUCKDB_DOWNLOAD_LIB=1 cargo check --locked --quiet \
@@ -86,14 +90,15 @@ library_from_crate() {
         rm -rf "$elsewhere"
         return 1
     fi
-    if [ "$(platform)" = linux-x64 ] && [ "$(sha256_of "$found")" != "$duckdb_sha256_linux_x64" ]; then
+    pinned=$(pinned_hash "$(platform)")
+    if [ -n "$pinned" ] && [ "$(sha256_of "$found")" != "$pinned" ]; then
         say "  the download has sha256 $(sha256_of "$found"), not the pinned one; not used"
         rm -rf "$elsewhere"
         return 1
     fi
-    install_library "$found"
+    install_library "$found" .duckdb
     sha256_of "$found" >.duckdb/sha256
-    say "  no hash is pinned for $(platform): recorded $(cat .duckdb/sha256) as seen now"
+    [ -n "$pinned" ] || say "  no hash is pinned for $(platform): recorded $(cat .duckdb/sha256) as seen now"
     rm -rf "$elsewhere"
 }
 
@@ -107,15 +112,16 @@ choose_bundled() {
 fetch_library() {
     command -v cargo >/dev/null || fail "cargo is missing: install Rust (rustup) first"
     say "setting up libduckdb $duckdb_version in .duckdb"
-    library_from_npm || library_from_crate || return 1
+    library_from_npm "$(platform)" .duckdb || library_from_crate || return 1
     say "  done"
 }
 
 # For programs that are installed elsewhere: only the library with the pinned hash will do, and nothing is compiled.
 setup_prebuilt() {
-    local or_compile='compile DuckDB with "cargo install --locked --git URL holdfast", which needs a C++ compiler'
-    if [ "$(platform)" != linux-x64 ] || ! getconf GNU_LIBC_VERSION >/dev/null 2>&1; then
-        fail "the prebuilt DuckDB needs Linux with glibc on x86-64. On another Linux, $or_compile"
+    local or_compile='compile DuckDB with "cargo install --locked --git URL holdfast", which needs a C++ compiler' pinned
+    pinned=$(pinned_hash "$(platform)")
+    if [ -z "$pinned" ] || ! getconf GNU_LIBC_VERSION >/dev/null 2>&1; then
+        fail "the prebuilt DuckDB needs Linux with glibc on x86-64 or arm64. On another Linux, $or_compile"
     fi
 
     if [ -n "${DUCKDB_LIB_DIR:-}" ]; then
@@ -123,14 +129,14 @@ setup_prebuilt() {
         # pip and uv build in a folder of their own.
         [[ $given == /* ]] || fail "DUCKDB_LIB_DIR must be an absolute path, not $DUCKDB_LIB_DIR"
         [ -f "$given" ] || fail "DUCKDB_LIB_DIR is $DUCKDB_LIB_DIR, but libduckdb.so is not there"
-        [ "$(sha256_of "$given")" = "$duckdb_sha256_linux_x64" ] \
-            || fail "$given is not DuckDB $duckdb_version with sha256 $duckdb_sha256_linux_x64. Unset DUCKDB_LIB_DIR to fetch that"
+        [ "$(sha256_of "$given")" = "$pinned" ] \
+            || fail "$given is not DuckDB $duckdb_version with sha256 $pinned. Unset DUCKDB_LIB_DIR to fetch that"
         return
     fi
 
     library_is_right || fetch_library || fail "could not fetch the prebuilt DuckDB $duckdb_version. Do one of these:
   - install npm, and let it reach a registry
-  - set DUCKDB_LIB_DIR to the absolute path of a folder with the libduckdb.so of the npm package @duckdb/node-bindings-linux-x64@$duckdb_package_version
+  - set DUCKDB_LIB_DIR to the absolute path of a folder with the libduckdb.so of the npm package @duckdb/node-bindings-$(platform)@$duckdb_package_version
   - $or_compile"
     rm -f .duckdb/bundled
 }

@@ -15,6 +15,7 @@ import shutil
 import stat
 import subprocess
 import sys
+import sysconfig
 import tempfile
 import zipfile
 from dataclasses import dataclass
@@ -144,7 +145,8 @@ def build_wheel(wheel_directory: str, config_settings: object = None, metadata_d
     # uv keeps its checkouts, so the build's files must not stay in this one.
     with tempfile.TemporaryDirectory(prefix="target-", dir=ROOT) as scratch:
         programs = compile_programs(library, scratch)
-        return pack(STACK, programs, library, "linux_x86_64", Path(wheel_directory)).name
+        platform = sysconfig.get_platform().replace("-", "_")
+        return pack(STACK, programs, library, platform, Path(wheel_directory)).name
 
 
 def build_editable(wheel_directory: str, config_settings: object = None, metadata_directory: object = None) -> str:

@@ -61,12 +61,13 @@ def build_base() -> Path:
     create_debian()
     shutil.rmtree(layout.parent, ignore_errors=True)
     context = layout.with_name("context")
-    for folder in "deploy", "release/root/usr/bin", "release/root/usr/lib/holdfast":
+    files = f"release/root-{run('dpkg', '--print-architecture').strip()}"
+    for folder in "deploy", f"{files}/usr/bin", f"{files}/usr/lib/holdfast":
         (context / folder).mkdir(parents=True)
     for name in INPUTS:
         shutil.copy(REPOSITORY / name, context / name)
     for path in libraries:
-        shutil.copy(path, context / "release/root/usr/lib/holdfast")
+        shutil.copy(path, context / files / "usr/lib/holdfast")
 
     arguments = "--build-arg", f"BASE={DEBIAN}", "--build-arg", "PACKAGES=python3-pytest"
     podman("build", "--isolation", "chroot", "--layers=false", *arguments, "--tag", WITHOUT_PROGRAMS, context)

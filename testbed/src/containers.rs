@@ -48,11 +48,12 @@ const ADD_SYSTEMD: &str = "RUN apt-get install -y --no-install-recommends system
 const ADD_SSH: &str = "RUN apt-get install -y --no-install-recommends openssh-server openssh-client sudo python3-minimal libpython3-stdlib \
     && apt-get clean && apt-get install -y --no-install-recommends --download-only prometheus prometheus-alertmanager\n";
 
-/// The Debian package that `./dev release` has built.
+/// The Debian package that `./dev release` has built for this machine.
 pub fn package() -> Result<PathBuf, String> {
     let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("release"));
     let mut paths = files.into_iter().flatten().flatten().map(|entry| entry.path());
-    let found = paths.find(|path| path.extension().is_some_and(|kind| kind == "deb"));
+    let ending = if cfg!(target_arch = "aarch64") { "_arm64.deb" } else { "_amd64.deb" };
+    let found = paths.find(|path| path.to_string_lossy().ends_with(ending));
     found.ok_or_else(|| "there is no release/*.deb; ./dev release --profile debug makes one".to_owned())
 }
 
