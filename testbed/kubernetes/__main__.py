@@ -13,7 +13,7 @@ from pathlib import Path
 
 from . import image, lab
 from .events import EVENTS
-from .installations import RELEASED_COMMIT, Chart, Released, ReleasedWithItsPrograms, remove_installation
+from .installations import Chart, Released, remove_installation
 from .lab import REPOSITORY
 from .pager import Pager
 from .trial import Event, Trial
@@ -29,7 +29,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--reuse", action="store_true", help="use the running lab and release, and leave them running")
     parser.add_argument("--uninstall", action="store_true", help="only remove Holdfast from the running lab")
     parser.add_argument("--down", action="store_true", help="only end the running lab")
-    parser.add_argument("--released", action="store_true", help="use the last release's manifests, not the chart")
+    parser.add_argument("--released", action="store_true", help="use the manifests of 0.3.0, not the chart")
     parser.add_argument("--lab", type=Path, default=default_lab, help="the folder for the lab's programs and state")
     parser.add_argument("--list", action="store_true", help="only print the events")
     parser.add_argument("--check", action="store_true", help="only check that this machine can run the lab")
@@ -55,14 +55,14 @@ def load_images(folder: Path, events: list[Event]) -> None:
     base = image.build_base()
     image.load(base, programs, "lab")
 
-    if any(event.installation is ReleasedWithItsPrograms for event in events):
+    for commit in sorted({event.installation.released_commit for event in events} - {""}):
         releases = os.environ.get("HOLDFAST_RELEASED_PROGRAMS")
-        built_by_tests = REPOSITORY / f".tools/released-{RELEASED_COMMIT}/target/debug"
-        released = Path(releases, RELEASED_COMMIT).resolve() if releases else built_by_tests
+        built_by_tests = REPOSITORY / f".tools/released-{commit}/target/debug"
+        released = Path(releases, commit).resolve() if releases else built_by_tests
         old = {name: released / name for name in programs if (released / name).exists()}
         if lacking := [name for name in programs if name not in old]:
             print(f"{released} lacks {', '.join(lacking)}, so the upgrade begins with today's", flush=True)
-        image.load(base, programs | old, "released")
+        image.load(base, programs | old, commit)
 
 
 def start_and_enter(arguments: argparse.Namespace, events: list[Event]) -> int:
@@ -115,7 +115,7 @@ def run_events(arguments: argparse.Namespace, events: list[Event], scratch: Path
         trial.run()
 
         result = "FAILED" if trial.misses else "passed"
-        print(f"{result} {event.name:22} {time.monotonic() - trial.began:4.0f} s  {', '.join(trial.figures)}")
+        print(f"{result} {event.name:24} {time.monotonic() - trial.began:4.0f} s  {', '.join(trial.figures)}")
         print("".join(f"    {miss}\n" for miss in trial.misses), end="", flush=True)
         if trial.misses:
             failed.append(event.name)
@@ -132,7 +132,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     events = chosen(arguments.names)
     if arguments.list:
-        print("\n".join(f"{event.name:22} {event.summary}{' (on request)' * event.is_on_request}" for event in EVENTS))
+        print("\n".join(f"{event.name:24} {event.summary}{' (on request)' * event.is_on_request}" for event in EVENTS))
         return 0
 
     if arguments.inside and arguments.uninstall:

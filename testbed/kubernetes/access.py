@@ -5,13 +5,14 @@ import json
 import re
 import shutil
 import socket
+import ssl
 import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from .installations import HOLDFAST, MONITOR_PORT, NODE_PORT, VALUES, describe, troubles_in
-from .lab import HERE, Endpoint, Refusal
+from .installations import HOLDFAST, MONITOR_PORT, NODE_PORT, VALUES, OwnCertificate, describe, troubles_in
+from .lab import HERE, MACHINES, Endpoint, Refusal
 from .trial import Trial
 from .waiting import Failure, attempt, ending_of, wait_until
 
@@ -45,10 +46,13 @@ def status_of_refusal(endpoint: Endpoint, path: str) -> int | None:
 
 
 def first_install(trial: Trial) -> None:
-    """An installation with names that are cached for 30 s leaves no incident, and a CI pod gets a green run."""
+    """An installation spreads the nodes, leaves no incident although names are cached for 30 s, and runs a suite."""
     wait_until(lambda: trial.ci.green_runs or trial.ci.failures, "a run to end", 250)
     for record in trial.installation.records():
         trial.expect(False, f"the installation is on record as {describe(record)}")
+
+    machines = sorted(pod.machine for pod in HOLDFAST.pods("coordinator"))
+    trial.expect(machines == list(MACHINES), f"the nodes are on {', '.join(machines)}")
 
 
 def notes(trial: Trial) -> None:
@@ -182,3 +186,17 @@ def rotate_passwords(trial: Trial) -> None:
     rotate(trial, "passwords", "holdfast-admin", "password")
     login = {"username": "admin", "password": HOLDFAST.secret("holdfast-admin")["password"]}
     replace(trial.chart.client(), token="").ask("/api/auth/login", login)
+
+
+def issuer_renewed(trial: Trial) -> None:
+    """An issuer replaces the nodes' certificate and its CA in one write, and every node comes to show the new one."""
+    renewed = ssl.PEM_cert_to_DER_cert(OwnCertificate().issue_certificate())
+
+    def is_shown_everywhere() -> bool:
+        shown = [ssl.get_server_certificate((pod.address, NODE_PORT)) for pod in HOLDFAST.pods("coordinator")]
+        return all(ssl.PEM_cert_to_DER_cert(certificate) == renewed for certificate in shown)
+
+    wait_until(is_shown_everywhere, "the nodes to show the new certificate", 300)
+    # Workers and other clients make new connections meanwhile.
+    runs = trial.ci.green_runs
+    wait_until(lambda: trial.ci.green_runs > runs + 1 or trial.ci.failures, "two more runs")

@@ -1,12 +1,14 @@
 """An operator changes a running installation, rightly or by mistake."""
 
 import json
+import re
 import time
 
 from . import lab
 from .failures import VICTIM, keep_template, spread_nodes
 from .image import CTR, NAME
-from .installations import CHART, HOLDFAST, describe
+from .installations import CHART, CI, HOLDFAST, describe
+from .lab import REPOSITORY
 from .trial import SHORT_DNS_TTL, USUAL_DNS_TTL, Trial
 from .waiting import attempt, ending_of, run, wait_until
 
@@ -162,6 +164,26 @@ def image_mistyped(trial: Trial) -> None:
     keep_template(trial)
     HOLDFAST.kubectl("set", "image", "statefulset/coordinator", f"*={NAME}:typo")
     follow_stuck_rollout(trial, "ErrImagePull|ImagePullBackOff|pull image", "typo", r"node\d")
+
+
+def image_mistyped_gated(trial: Trial) -> None:
+    """With the gate MaxUnavailableStatefulSet, the incident's command and the manual's undo a mistyped image too."""
+    chart = trial.chart
+    lab.script("gates", "MaxUnavailableStatefulSet=true")
+    trial.undo.callback(lab.script, "gates")
+    image_mistyped(trial)
+
+    def is_stuck(name: str) -> bool:
+        return str(HOLDFAST.get(f"pods/{name}")["spec"]["containers"][0]["image"]).endswith(":typo")
+
+    # Without its hooks, Helm applies the image as Argo CD would.
+    chart.upgrade("--set", "image.tag=typo", "--no-hooks")
+    wait_until(lambda: all(map(is_stuck, ("coordinator-2", "controller-0", "monitor-0", "recovery-0"))), "new pods")
+    chart.upgrade("--set", "image.tag=lab", "--no-hooks")
+
+    (remedy,) = re.findall(r"`(kubectl [^`]*status.phase=Pending)`", (REPOSITORY / "docs/kubernetes.md").read_text())
+    trial.paste(remedy)
+    trial.paste(remedy.replace(f"-n {HOLDFAST.name}", f"-n {CI.name}"))
 
 
 def new_image(trial: Trial) -> None:

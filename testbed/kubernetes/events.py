@@ -1,7 +1,7 @@
 """The events, in an order that lets most of them share one installation."""
 
 from . import access, alerting, changes, everyday, failures, lifecycle
-from .installations import Guide, ReleasedWithItsPrograms, Template
+from .installations import Guide, OwnCertificate, ReleasedChart, ReleasedWithItsPrograms, Strict, Template
 from .trial import FAILOVER_SECONDS, Event, Pages
 
 EVENTS = [
@@ -30,6 +30,7 @@ EVENTS = [
     Event(failures.log_damaged),
     Event(failures.database_damaged),
     Event(changes.image_mistyped, Pages.MAY),
+    Event(changes.image_mistyped_gated, Pages.MAY),
     Event(changes.new_image),
     Event(changes.unschedulable, Pages.MAY),
     Event(failures.out_of_memory, Pages.MAY),
@@ -48,6 +49,12 @@ EVENTS = [
     Event(everyday.other_port, pause_seconds=None),
     Event(everyday.larger_volumes),
     Event(alerting.alertmanager, pause_seconds=FAILOVER_SECONDS, is_last=True),
+    Event(access.first_install, installation=Strict, is_first=True),
+    Event(access.notes, installation=Strict),
+    Event(changes.new_image, installation=Strict),
+    Event(failures.leader_frozen, pause_seconds=FAILOVER_SECONDS, installation=Strict),
+    Event(access.issuer_renewed, pause_seconds=2, installation=OwnCertificate, is_last=True),
+    Event(lifecycle.upgrade_chart, installation=ReleasedChart, is_last=True),
     Event(lifecycle.template, installation=Template, is_first=True, is_last=True),
     # Released programs page during a rollout if names are slow to follow.
     Event(lifecycle.upgrade, Pages.MAY, FAILOVER_SECONDS, ReleasedWithItsPrograms, is_last=True),

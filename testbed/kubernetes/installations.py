@@ -4,6 +4,7 @@ import hashlib
 import json
 import random
 import tempfile
+from functools import partial
 from pathlib import Path
 
 from . import image, lab
@@ -17,6 +18,8 @@ CHART = REPOSITORY / "deploy/helm/holdfast"
 VALUES = HERE / "manifests/values.yaml"
 # The commit of 0.3.0, the last release without a chart.
 RELEASED_COMMIT = "d1c87e1"
+# The commit of 0.4.0, the last release with one.
+RELEASED_CHART_COMMIT = "9eaf0cb"
 NODE_PORT = 8080
 MONITOR_PORT = 8090
 # These incidents are about the past, and stay open for minutes after the event that caused them.
@@ -69,6 +72,8 @@ class Installation:
     runs_suites = True
     # Where an operator runs `holdfast`.
     operators_pod = "coordinator-0"
+    # The release whose programs it begins with, under the image tag of the same name.
+    released_commit = ""
 
     def __init__(self) -> None:
         self.replicas = 3
@@ -85,9 +90,14 @@ class Installation:
     def is_reusable(self) -> bool:
         return record_path().exists() and record_path().read_text() == self.fingerprint()
 
+    def prepare_kubernetes(self) -> None:
+        """Does what an administrator has done before the installation."""
+        lab.set_machines(is_strict=False)
+
     def create(self) -> None:
         for namespace in HOLDFAST, CI:
             run("kubectl", "create", "namespace", namespace.name)
+        self.prepare_kubernetes()
         self.apply()
         self.await_calm(300)
 
@@ -174,12 +184,13 @@ class Chart(Installation):
 
     is_secure = True
     operators_pod = "controller-0"
+    values: tuple[str | Path, ...] = "--values", VALUES
 
     def helm(self, *words: str | Path) -> str:
         return run("helm", "--namespace", HOLDFAST.name, *words, seconds=600)
 
     def apply(self) -> None:
-        self.helm("install", "holdfast", CHART, "--values", VALUES)
+        self.helm("install", "holdfast", CHART, *self.values)
 
     def upgrade(self, *flags: str | Path) -> None:
         # Helm would refuse to change a field that an earlier event has set with kubectl.
@@ -191,6 +202,75 @@ class Chart(Installation):
         self.await_calm(240)
 
 
+class Strict(Chart):
+    """The chart on a guarded cluster: no zones, tainted machines, a foreign user id, `restricted`, and a quota."""
+
+    values = (
+        *Chart.values,
+        "--values",
+        CHART.parent / "examples/quota.yaml",
+        "--values",
+        HERE / "manifests/strict.yaml",
+    )
+
+    def prepare_kubernetes(self) -> None:
+        lab.set_machines(is_strict=True)
+        run("kubectl", "label", "namespace", HOLDFAST.name, CI.name, "pod-security.kubernetes.io/enforce=restricted")
+        # What the example's comment adds up: there is room for a hook's pod, but not for another worker.
+        HOLDFAST.kubectl("create", "quota", "tight", "--hard", "limits.cpu=14,limits.memory=19.5Gi")
+
+        # Resources alone would now draw every node to the last machine.
+        filler = (HERE / "manifests/filler.yaml").read_text()
+        for machine in lab.MACHINES[:-1]:
+            capacity = lab.get(f"/api/v1/nodes/{machine}")["status"]["capacity"]
+            half = filler.replace("CORES", str(int(capacity["cpu"]) / 2)).replace("MACHINE", machine)
+            wait_until(partial(CI.kubectl, "create", "--filename", "-", stdin=half), "the filler's admission", 30)
+
+
+class OwnCertificate(Chart):
+    """The chart, with the nodes' certificate in a Secret as cert-manager keeps it."""
+
+    values = (*Chart.values, "--set", "security.existingSecrets={holdfast-coordinator-tls}")
+
+    def prepare_kubernetes(self) -> None:
+        super().prepare_kubernetes()
+        self.issue_certificate()
+
+    def issue_certificate(self) -> str:
+        """Stores a new certificate from a new CA in one write, and returns it."""
+        names = ["localhost", "holdfast", f"holdfast.{HOLDFAST.name}.svc", full_name("holdfast")]
+        names += [f"coordinator-{ordinal}.coordinator" for ordinal in range(self.replicas)]
+        extensions = (
+            "basicConstraints=CA:FALSE",
+            "extendedKeyUsage=serverAuth,clientAuth",
+            "subjectAltName=" + ",".join(f"DNS:{name}" for name in names),
+        )
+
+        with tempfile.TemporaryDirectory() as folder:
+            create = "env", "-C", folder, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "90"
+            run(*create, "-subj", "/CN=issuer", "-keyout", "ca.key", "-out", "ca.crt")
+            signed = "-CA", "ca.crt", "-CAkey", "ca.key", *(word for one in extensions for word in ("-addext", one))
+            run(*create, "-subj", "/CN=holdfast", "-keyout", "tls.key", "-out", "tls.crt", *signed)
+            files = {name: Path(folder, name).read_text() for name in ("ca.crt", "tls.crt", "tls.key")}
+
+        metadata = {"name": "holdfast-coordinator-tls"}
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": files}
+        HOLDFAST.kubectl("apply", "--filename", "-", stdin=json.dumps(secret))
+        return files["tls.crt"].strip()
+
+
+class ReleasedChart(Chart):
+    """The last release's chart, with its programs."""
+
+    released_commit = RELEASED_CHART_COMMIT
+
+    def apply(self) -> None:
+        with tempfile.TemporaryDirectory() as folder:
+            export(self.released_commit, Path(folder), "deploy/helm", "alerts", "dashboards")
+            chart = Path(folder, CHART.relative_to(REPOSITORY))
+            self.helm("install", "holdfast", chart, *self.values, "--set", f"image.tag={self.released_commit}")
+
+
 class Template(Chart):
     """The chart as Argo CD applies it."""
 
@@ -200,19 +280,16 @@ class Template(Chart):
 
 
 class Released(Installation):
-    """The Kustomize folder of the last release, with today's programs."""
-
-    tag = "lab"
+    """The Kustomize folder of 0.3.0, with today's programs."""
 
     def apply(self) -> None:
         with tempfile.TemporaryDirectory() as folder:
-            run("git", "-C", REPOSITORY, "archive", "--output", f"{folder}/tar", RELEASED_COMMIT, "deploy/kubernetes")
-            run("tar", "-C", folder, "-xf", f"{folder}/tar")
-            apply_kustomization(Path(folder, "deploy/kubernetes/base"), self.tag)
+            export(RELEASED_COMMIT, Path(folder), "deploy/kubernetes")
+            apply_kustomization(Path(folder, "deploy/kubernetes/base"), self.released_commit or "lab")
 
 
 class ReleasedWithItsPrograms(Released):
-    tag = "released"
+    released_commit = RELEASED_COMMIT
     runs_suites = False
 
 
@@ -229,6 +306,11 @@ class Guide(Installation):
         if not running:
             raise Failure("no node runs")
         return self.node(random.choice(running))
+
+
+def export(commit: str, folder: Path, *paths: str) -> None:
+    run("git", "-C", REPOSITORY, "archive", "--output", folder / "tar", commit, *paths)
+    run("tar", "-C", folder, "-xf", folder / "tar")
 
 
 def apply_kustomization(folder: Path, tag: str) -> None:

@@ -129,6 +129,15 @@ def objects_in(printed: str) -> list[Object]:
     return objects
 
 
+def set_machines(is_strict: bool) -> None:
+    """A usual machine has a zone of its own, and takes any pod. A strict one has no zone, and a taint."""
+    for machine in MACHINES:
+        zone = None if is_strict else machine.replace("node", "zone")
+        taints = [{"key": "dedicated", "value": "ci", "effect": "NoSchedule"}] if is_strict else None
+        patch = {"metadata": {"labels": {"topology.kubernetes.io/zone": zone}}, "spec": {"taints": taints}}
+        run("kubectl", "patch", "node", machine, "--patch", json.dumps(patch))
+
+
 def free_volumes() -> None:
     """Wipes the volumes whose claims are gone, and offers them again."""
     released = [v for v in get("/api/v1/persistentvolumes")["items"] if v["status"]["phase"] == "Released"]

@@ -22,6 +22,7 @@ usage: [LAB=DIR] lab.sh COMMAND
   off N            cuts the power of node N
   boot N           starts node N again
   dns-ttl SECONDS  sets how long the cluster's names are cached (5 at the start)
+  gates [LIST]     restarts the controller manager with these feature gates, as in MaxUnavailableStatefulSet=true
 TEXT
 }
 
@@ -148,6 +149,13 @@ create_volumes() {
     done | kubectl create -f "$config/storage_class.yaml" -f -
 }
 
+start_controller_manager() { # FEATURE-GATES
+    cd "$run"
+    pkill -KILL -f '^kube-controller-manager' || true
+    start kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0 --root-ca-file ca.pem \
+        --service-account-private-key-file api.key --flex-volume-plugin-dir /run/flex --feature-gates "$1"
+}
+
 # Process 1 of the lab.
 run_control_plane() { # FOLDER
     cd "$1"
@@ -166,8 +174,7 @@ run_control_plane() { # FOLDER
         --service-account-signing-key-file api.key --service-account-issuer https://kubernetes.default.svc
     await kubectl get --raw /readyz
 
-    start kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0 --root-ca-file ca.pem \
-        --service-account-private-key-file api.key --flex-volume-plugin-dir /run/flex
+    start_controller_manager ''
     start kube-scheduler --kubeconfig kubeconfig --leader-elect=false --secure-port 0
     cp "$config/Corefile" .
     start coredns
@@ -335,6 +342,7 @@ case $command in
     boot) enter "$run" "$self" call boot "$1" ;;
     # CoreDNS reloads the file within two seconds.
     dns-ttl) sed -i "s/ttl .*/ttl $1/" "$run/Corefile" ;;
+    gates) enter "$run" "$self" call start_controller_manager "${1:-}" ;;
     # How the script calls one of its functions in other namespaces.
     call) "$@" ;;
     *) usage >&2; exit 2 ;;

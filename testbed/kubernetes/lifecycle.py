@@ -79,7 +79,7 @@ def template(trial: Trial) -> None:
 
 
 def upgrade(trial: Trial) -> None:
-    """The last release's installation moves to today's Kustomize folder, and then to the chart, with its data."""
+    """An installation of 0.3.0 moves to today's Kustomize folder, and then to the chart, with its data."""
     installation = trial.installation
     cluster_id, volumes = installation.cluster_id(), claims()
 
@@ -98,6 +98,19 @@ def upgrade(trial: Trial) -> None:
     check("the chart")
 
     trial.log(HOLDFAST.kubectl("exec", Chart.operators_pod, "--", "holdfast", "upgrade", "finalize"))
+
+
+def upgrade_chart(trial: Trial) -> None:
+    """The last release's chart is upgraded to today's, and keeps its cluster, volumes and credentials."""
+    chart = trial.chart
+    before = chart.cluster_id(), claims(), credentials()
+    pods = {pod.uid for pod in HOLDFAST.pods()}
+
+    chart.helm("upgrade", "holdfast", CHART, "--reuse-values", "--set", "image.tag=lab", "--wait", "--timeout", "9m")
+    chart.await_calm()
+    trial.expect(not pods & {pod.uid for pod in HOLDFAST.pods()}, "a pod keeps the old image")
+    trial.expect((chart.cluster_id(), claims(), credentials()) == before, "the cluster, a volume or a key is new")
+    trial.log(chart.holdfast("upgrade", "finalize"))
 
 
 def guide(trial: Trial) -> None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from . import lab
-from .installations import HOLDFAST, Chart, Installation, describe, record_path, remove_installation
+from .installations import HOLDFAST, Chart, Installation, Strict, describe, record_path, remove_installation
 from .lab import Object
 from .pager import Pager
 from .users import CiJob, Client
@@ -51,7 +51,8 @@ class Event:
 
     @property
     def name(self) -> str:
-        return self.act.__name__.replace("_", "-")
+        prefix = "strict-" if self.installation is Strict else ""
+        return prefix + self.act.__name__.replace("_", "-")
 
     @property
     def summary(self) -> str:

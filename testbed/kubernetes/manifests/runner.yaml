@@ -6,11 +6,12 @@ metadata:
 spec:
   nodeName: node1
   terminationGracePeriodSeconds: 0
-  securityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+  securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
   containers:
     - name: runner
       image: localhost/holdfast:lab
       command: [sh, -c, "mkdir -p /builds/shop && cp /suite/* /builds/shop && exec sleep infinity"]
+      securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
       env:
         - {name: HOME, value: /data}
       # The chart provides this ConfigMap and the Secret below. The Kustomize folders provide neither.
