@@ -40,7 +40,6 @@ wrong_values=(
     'allPods.podLabels allPods.podLabels.app=mine'
     'architecture workers.pools.arm.architecture=aarch64'
     'nodeSelector workers.pools.arm.architecture=arm64,workers.pools.arm.nodeSelector.kubernetes\.io/arch=amd64'
-    'minReplicas workers.pools.gpu.replicas=3,workers.pools.gpu.autoscaling.maxReplicas=9'
     'ingress.host ingress.enabled=true'
     'monitor.config.public_url ingress.enabled=true,ingress.host=a.example,monitor.config.public_url=https://b.example'
 )

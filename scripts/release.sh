@@ -32,17 +32,12 @@ prepare_cross_build() {
     export DUCKDB_LIB_DIR=$folder
 }
 
-# Empties release/ of all but this version's files for the other architecture.
-clear_release_folder() { # VERSION
-    local path
+# Empties release/, except for the other architecture's files if they are of this build.
+clear_release_folder() { # BUILD
+    [ "$(cat release/.build 2>/dev/null)" = "$1" ] || rm -rf release
+    rm -rf release/root "$release_root" release/holdfast*{"$release_arch","$release_platform","$release_machine"}*
     mkdir -p release
-    for path in release/*; do
-        case "${path#release/}" in
-            *"$release_arch"* | *"$release_platform"* | *"$release_machine"*) rm -rf "$path" ;;
-            root-* | *[-_]"$1"-*) ;;
-            *) rm -rf "$path" ;;
-        esac
-    done
+    printf '%s\n' "$1" >release/.build
 }
 
 # Prints the path of an llvm-profdata with rustc's version of LLVM: rustup's, or conda-forge's.
@@ -113,7 +108,7 @@ make_debian_package() { # FOLDER-OF-PROGRAMS-THAT-RUN-HERE CARGO-DEB-ARGUMENTS..
 
 # What people install.
 release() {
-    local profile=release architecture version name tool runs_here wheel_platform
+    local profile=release architecture version build name tool runs_here wheel_platform
     architecture=$(uname -m)
     while [ $# -gt 0 ]; do
         case "$1" in
@@ -137,9 +132,11 @@ release() {
     setup --prebuilt
 
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
+    build="$version ($(git describe --always --dirty --abbrev=10))"
     if [ "$profile" = debug ]; then
+        build+=" debug"
         build_programs debug
-        clear_release_folder "$version"
+        clear_release_folder "$build"
         make_debian_package "$(target_folder)/debug" --profile dev --fast
         wheel_platform=linux_$release_machine
     else
@@ -148,10 +145,9 @@ release() {
             prepare_cross_build
             runs_here=$(target_folder)/debug
         fi
-        HOLDFAST_BUILD="$version ($(git describe --always --dirty --abbrev=10))"
-        export HOLDFAST_BUILD
+        export HOLDFAST_BUILD=$build
         if [ "$profile" = dist ]; then build_with_pgo; else build_portable release --bins; fi
-        clear_release_folder "$version"
+        clear_release_folder "$build"
         make_debian_package "$runs_here" --profile "$profile" --target "$release_target"
         wheel_platform=manylinux_2_31_$release_machine
     fi

@@ -181,9 +181,9 @@ def image_mistyped_gated(trial: Trial) -> None:
     wait_until(lambda: all(map(is_stuck, ("coordinator-2", "controller-0", "monitor-0", "recovery-0"))), "new pods")
     chart.upgrade("--set", "image.tag=lab", "--no-hooks")
 
-    (remedy,) = re.findall(r"`(kubectl [^`]*status.phase=Pending)`", (REPOSITORY / "docs/kubernetes.md").read_text())
+    (remedy,) = re.findall(r"`(kubectl [^`]*delete pod [^`]*monitor-0[^`]*)`", (REPOSITORY / "docs/kubernetes.md").read_text())
     trial.paste(remedy)
-    trial.paste(remedy.replace(f"-n {HOLDFAST.name}", f"-n {CI.name}"))
+    CI.kubectl("delete", "pod", "holdfast-client-0")
 
 
 def new_image(trial: Trial) -> None:

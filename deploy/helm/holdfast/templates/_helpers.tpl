@@ -137,7 +137,7 @@ usual service meshes.
 {{- with $program.avoids -}}
   {{- $key := "preferredDuringSchedulingIgnoredDuringExecution" -}}
   {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app" .)) -}}
-  {{- $terms := append (dig "affinity" "podAntiAffinity" $key list $program) (dict "weight" 100 "podAffinityTerm" $term) -}}
+  {{- $terms := append (dig "affinity" "podAntiAffinity" $key list $program | default list) (dict "weight" 100 "podAffinityTerm" $term) -}}
   {{- $program = mergeOverwrite $program (dict "affinity" (dict "podAntiAffinity" (dict $key $terms))) -}}
 {{- end -}}
 # Kubernetes would set HOLDFAST_PORT and others for the Service holdfast.

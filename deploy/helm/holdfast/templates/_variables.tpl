@@ -9,6 +9,10 @@ chart's, because a server-side apply refuses two.
   {{- $names := list -}}
   {{- $variables := dict -}}
   {{- range concat (first . | fromYamlArray) (last .) -}}
+    {{- /* A value can refer only to the variables before it. */ -}}
+    {{- if contains "$(" (.value | default "") -}}
+      {{- $names = without $names .name -}}
+    {{- end -}}
     {{- $names = append $names .name -}}
     {{- $_ := set $variables .name . -}}
   {{- end -}}

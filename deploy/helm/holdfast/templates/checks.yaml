@@ -64,9 +64,6 @@
     {{- fail (printf "%s.architecture is %s, but its nodeSelector asks for %s." $key $pool.architecture $selected) -}}
   {{- end -}}
   {{- with $pool.autoscaling -}}
-    {{- if hasKey (get $.Values.workers.pools $name) "replicas" -}}
-      {{- fail (printf "%s.replicas has no effect with autoscaling. Use autoscaling.minReplicas." $key) -}}
-    {{- end -}}
     {{- if not $.Values.keda.prometheusUrl -}}
       {{- fail (printf "%s.autoscaling needs keda.prometheusUrl, where KEDA reads the demand." $key) -}}
     {{- end -}}

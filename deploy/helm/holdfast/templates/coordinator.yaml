@@ -57,7 +57,9 @@ spec:
   type: {{ .Values.service.type }}
   externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy | default "Local" }}
   {{- end }}
-  {{- if and (eq .Values.service.type "LoadBalancer") .Values.service.allowedCidrs }}
+  {{- /* The field would override the annotation, which may be narrower. */}}
+  {{- $hasOwnRanges := hasKey (.Values.service.annotations | default dict) "service.beta.kubernetes.io/load-balancer-source-ranges" }}
+  {{- if and (eq .Values.service.type "LoadBalancer") .Values.service.allowedCidrs (not $hasOwnRanges) }}
   loadBalancerSourceRanges: {{ toJson .Values.service.allowedCidrs }}
   {{- end }}
   selector:

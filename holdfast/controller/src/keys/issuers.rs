@@ -45,7 +45,14 @@ impl Issuers {
 
             let Some(authorities) = found.value(source, "ca.crt") else { continue };
             let first_seen = Issuer { authorities: authorities.to_owned(), change: None };
-            self.0.entry(name.to_owned()).or_insert(first_seen).follow(authorities, now_s);
+            let issuer = self.0.entry(name.to_owned()).or_insert(first_seen);
+            if issuer.authorities != authorities {
+                tracing::info!(
+                    "{source} has a new CA, so its certificate waits {DELIVERY_S} s for every pod to trust that"
+                );
+                issuer.begin_change(authorities, now_s);
+            }
+            issuer.take_due_step(now_s);
         }
     }
 
@@ -65,15 +72,15 @@ impl Issuers {
 }
 
 impl Issuer {
-    fn follow(&mut self, authorities: &str, now_s: u64) {
-        if authorities != self.authorities {
-            // If a change overtakes another, pods may show a certificate from before either.
-            let mut former = self.change.take().map(|change| change.former).unwrap_or_default();
-            append_once(&mut former, &self.authorities);
-            self.authorities = authorities.to_owned();
-            self.change = Some(Change { former, phase: Phase::Add, since_s: now_s });
-        }
+    fn begin_change(&mut self, authorities: &str, now_s: u64) {
+        // If a change overtakes another, pods may show a certificate from before either.
+        let mut former = self.change.take().map(|change| change.former).unwrap_or_default();
+        append_once(&mut former, &self.authorities);
+        self.authorities = authorities.to_owned();
+        self.change = Some(Change { former, phase: Phase::Add, since_s: now_s });
+    }
 
+    fn take_due_step(&mut self, now_s: u64) {
         let Some(change) = self.change.take_if(|change| now_s >= change.since_s + DELIVERY_S) else { return };
         if change.phase == Phase::Add {
             self.change = Some(Change { phase: Phase::Use, since_s: now_s, ..change });

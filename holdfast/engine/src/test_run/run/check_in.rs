@@ -69,9 +69,11 @@ impl Run<'_> {
         let is_candidate = |worker: &&WorkerRecord| {
             takes_tests(worker) && satisfies(&self.requirements, &worker.labels, &worker.resources)
         };
-        let architectures =
-            workers.iter().filter(is_candidate).filter_map(|worker| worker.labels.get(ARCH_LABEL));
-        let (own, others): (Vec<&String>, Vec<&String>) = architectures.partition(|name| *name == ARCH);
+        let labelled = workers.iter().filter(is_candidate).map(|worker| worker.labels.get(ARCH_LABEL));
+        // The requirement would also shut out the workers of an earlier release, which name no architecture.
+        let Some(architectures) = labelled.collect::<Option<Vec<&String>>>() else { return };
+        let (own, others): (Vec<&String>, Vec<&String>) =
+            architectures.into_iter().partition(|name| *name == ARCH);
         let Some(other) = others.first() else { return };
         if own.is_empty() {
             return;
