@@ -1,6 +1,7 @@
 //! The overview of the commands, their examples, and what a command with subcommands does when none is named.
 
 pub(crate) mod examples;
+pub(crate) mod hints;
 
 use clap::builder::StyledStr;
 use cli_base::wrap;
@@ -10,6 +11,8 @@ use std::fmt::Write as _;
 /// The commands, grouped by purpose. The most used come first.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("During and after an incident", &["status", "incidents", "repair", "doctor", "node", "report"]),
+    ("Tests and tasks", &["test", "init", "runs", "submit", "tasks", "worker", "workers"]),
+    ("A stack on this machine", &["up", "down"]),
     (
         "Planned work",
         &[
@@ -24,8 +27,6 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Backup and disaster recovery", &["backup", "restore", "recover-quorum", "check-log"]),
-    ("Tests and tasks", &["test", "init", "runs", "submit", "tasks", "worker", "workers"]),
-    ("A stack on this machine", &["up", "down"]),
     ("Setup", &["site", "kubernetes", "login", "logout", "token", "hash-password", "health", "completions"]),
 ];
 

@@ -9,6 +9,7 @@ use crate::{Command, help};
 use clap::CommandFactory;
 use cli_base::connection;
 use engine::submit;
+use runners::Runner;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -53,10 +54,24 @@ pub fn main() -> ExitCode {
 
 /// Prints the script with which a shell completes the commands and options of `holdfast`.
 pub(crate) fn print_completions(shell: clap_complete::Shell) -> u8 {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut HoldfastArguments::command(), "holdfast", &mut script);
-    cli_base::print::verbatim(String::from_utf8_lossy(&script).trim_end());
+    cli_base::print::verbatim(completion_script(shell).trim_end());
     0
+}
+
+fn completion_script(shell: clap_complete::Shell) -> String {
+    // The parser takes any word in the runner's place, because it may be an argument for the project's own runner.
+    let with_runners = |argument: clap::Arg| {
+        if argument.get_id() == "runner_name" {
+            argument.value_parser(Runner::ALL.map(Runner::name))
+        } else {
+            argument
+        }
+    };
+    let mut declared = HoldfastArguments::command().mut_subcommands(|command| command.mut_args(with_runners));
+
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut declared, "holdfast", &mut script);
+    String::from_utf8_lossy(&script).into_owned()
 }
 
 /// Parses the command line. If it is invalid, the error replaces any old `--junit` report, and the process exits.
@@ -82,7 +97,10 @@ pub fn parse<Arguments: clap::Parser>() -> Arguments {
 /// Parses the command line against the `declared` commands and options, or reports the error and exits.
 fn parse_as<Arguments: clap::Parser>(declared: clap::Command) -> Arguments {
     let declared = with_cleaned_variables(declared, &|name| std::env::var(name).ok());
-    let words = help::with_default_subcommand(std::env::args_os().collect());
+    let mut words = help::with_default_subcommand(std::env::args_os().collect());
+    if words.len() == 2 && words[1] == "version" {
+        words[1] = "--version".into();
+    }
     let words = engine::test_run::leave_options_to_runner(words, &declared);
     json_error::note_command_line(&declared, &words);
 
@@ -93,6 +111,7 @@ fn parse_as<Arguments: clap::Parser>(declared: clap::Command) -> Arguments {
         }
 
         let arguments: Vec<_> = std::env::args_os().collect();
+        let error = help::hints::with_hint(error, &arguments);
         submit::overwrite_report_after_usage_error(&arguments, &error.to_string());
         let _ = error.print();
         JsonError::of_command_line(&error).print();
@@ -176,6 +195,13 @@ impl Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn completion_offers_the_runners() {
+        for shell in [clap_complete::Shell::Bash, clap_complete::Shell::Zsh] {
+            assert!(completion_script(shell).contains("pytest nextest cargo command"), "{shell}");
+        }
+    }
 
     #[test]
     fn an_empty_variable_is_unset_and_quotes_are_dropped() {

@@ -1,6 +1,6 @@
 //! `holdfast runs files`: fetches the files that a run's batches have returned, for as long as the nodes have them.
 
-use super::{RunArgs, fetch_record, number_of};
+use super::{RunArgs, fetch_record_or_last, number_of};
 use crate::history_read;
 use api::run::{RunRecord, RunState};
 use api::task::TaskPage;
@@ -18,7 +18,7 @@ const PAGE_TASKS: usize = 20;
 /// Fetches the files into the project of the working directory, and returns the exit code.
 pub(super) async fn fetch(arguments: RunArgs) -> Result<u8, CliError> {
     let client = arguments.cluster.client()?;
-    let run = fetch_record(&client, &arguments.run).await?;
+    let run = fetch_record_or_last(&client, &arguments.run).await?;
     let number = number_of(&run);
     let cwd = std::env::current_dir()
         .map_err(|source| CliError::Io { what: "finding the working directory".into(), source })?;

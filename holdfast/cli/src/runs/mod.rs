@@ -32,6 +32,8 @@ use std::time::Duration;
 
 /// The most failed tests, and the most flaky ones, that `show` lists.
 const SHOWN_FAILURES: usize = 100;
+/// The word for the newest run.
+const LAST_RUN: &str = "last";
 
 /// List, show, retry, cancel and compare runs; find their slow and flaky tests.
 #[derive(Debug, clap::Subcommand)]
@@ -63,7 +65,7 @@ pub enum RunsCommand {
 pub struct RunArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// The run's number, or the id that its client gave it.
+    /// The run's number, or the id that its client gave it. Commands that only read also take `last`, the newest run.
     run: String,
 }
 
@@ -140,6 +142,21 @@ impl RunsCommand {
 /// Fetches the record of the run with this number or id.
 async fn fetch_record(client: &Client, run: &str) -> Result<RunRecord, CliError> {
     history_read::get(client, &format!("/api/runs/{}", percent_encode(run))).await
+}
+
+/// Like [`fetch_record`], but `last` names the cluster's newest run, unless a run has that id.
+///
+/// That run may be somebody else's, so only commands that change nothing accept the word.
+async fn fetch_record_or_last(client: &Client, run: &str) -> Result<RunRecord, CliError> {
+    match fetch_record(client, run).await {
+        Err(CliError::Client(error))
+            if run == LAST_RUN && error.code() == Some(api::ErrorCode::UnknownRun) =>
+        {
+            let newest: RunPage = history_read::get(client, "/api/runs?limit=1").await?;
+            newest.runs.into_iter().next().ok_or_else(|| CliError::NotSo("the cluster has no runs".into()))
+        }
+        answer => answer,
+    }
 }
 
 /// Returns the run's number, which the API calls `run`.
@@ -235,7 +252,7 @@ struct RunWithTimeline {
 impl RunArgs {
     async fn show(self) -> Result<u8, CliError> {
         let client = self.cluster.client()?;
-        let run = fetch_record(&client, &self.run).await?;
+        let run = fetch_record_or_last(&client, &self.run).await?;
         let timeline = time::fetch(&client, number_of(&run)).await;
         if self.cluster.json {
             print::json(&RunWithTimeline { run, timeline });
@@ -477,12 +494,10 @@ impl CancelCommand {
 
 impl SlowCommand {
     async fn run(self) -> Result<u8, CliError> {
-        let path = format!(
-            "/api/runs/{}/tests?order=slowest&limit={}",
-            percent_encode(&self.run_args.run),
-            self.limit
-        );
-        let page: RunTestPage = history_read::get(&self.run_args.cluster.client()?, &path).await?;
+        let client = self.run_args.cluster.client()?;
+        let run = fetch_record_or_last(&client, &self.run_args.run).await?;
+        let path = format!("/api/runs/{}/tests?order=slowest&limit={}", number_of(&run), self.limit);
+        let page: RunTestPage = history_read::get(&client, &path).await?;
         if self.run_args.cluster.json {
             print::json(&page);
             return Ok(0);
@@ -574,8 +589,10 @@ impl FlakyCommand {
 impl CompareCommand {
     async fn run(self) -> Result<u8, CliError> {
         let client = self.run_args.cluster.client()?;
-        let (earlier, later) =
-            tokio::try_join!(fetch_record(&client, &self.run_args.run), fetch_record(&client, &self.with))?;
+        let (earlier, later) = tokio::try_join!(
+            fetch_record_or_last(&client, &self.run_args.run),
+            fetch_record_or_last(&client, &self.with)
+        )?;
         let (earlier_tests, later_tests) =
             tokio::try_join!(verdicts::all(&client, &earlier), verdicts::all(&client, &later))?;
         let mut difference = compare::Difference::between(&earlier_tests, &later_tests);

@@ -1,0 +1,118 @@
+//! What the command says when it does not know a word: the nearest harmless command, or the one that does the job.
+
+use clap::builder::StyledStr;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use std::ffi::OsString;
+
+/// The commands, values and options that stop, delete or replace something, or that skip a question.
+///
+/// These are never suggested for their spelling, because people paste a suggestion without reading about it.
+#[rustfmt::skip]
+const DESTRUCTIVE: &[&str] = &[
+    "restore", "recover-quorum", "rolling-restart", "transfer", "drill", "down", "logout",
+    "remove", "replace", "rejoin", "leave", "cancel", "finalize", "rotate", "revoke", "apply", "install",
+    "clean-up", "rebuild-db", "accept-loss", "force-sync", "set-aside", "unfence",
+    "crash", "hang", "database", "log", "alertmanager",
+    "--fresh", "--force", "--yes",
+];
+
+/// Commands that people know from other tools, and what does their job here.
+const HINTS: &[(&[&str], &str)] = &[
+    (&["start"], "`holdfast up` starts a cluster on this machine"),
+    (&["stop"], "`holdfast down` stops the cluster that `holdfast up` started, and keeps its data"),
+    (
+        &["restart", "node restart"],
+        "`holdfast rolling-restart NODE` restarts a node without losing the quorum",
+    ),
+    (&["nodes", "ps", "node list", "node show", "node status"], "`holdfast status` shows every node"),
+    (&["node add", "node remove", "node replace"], "`holdfast members --help` shows how to change the nodes"),
+    (
+        &["log", "logs", "node log", "node logs"],
+        "the cluster view's Logs page has the nodes' log lines, and `holdfast tasks show ID` a task's output",
+    ),
+    (&["runs logs", "runs status"], "`holdfast runs show RUN` shows a run and its failures"),
+    (&["run", "exec"], "`holdfast test pytest` runs a suite, and `holdfast submit` runs shell commands"),
+    (&["alerts", "events"], "`holdfast incidents list` shows what has gone wrong"),
+    (&["config"], "`holdfast settings get` shows the cluster's settings"),
+];
+
+/// Corrects clap's suggestions in the `error` for the command line `words`, which begins with the program.
+pub(crate) fn with_hint(mut error: clap::Error, words: &[OsString]) -> clap::Error {
+    let is_unknown_word = matches!(error.kind(), ErrorKind::InvalidSubcommand | ErrorKind::InvalidValue);
+    let hint = if is_unknown_word { hint_for(words) } else { None };
+
+    for kind in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedValue, ContextKind::SuggestedArg] {
+        let mut similar = match error.remove(kind) {
+            Some(ContextValue::String(word)) => vec![word],
+            Some(ContextValue::Strings(words)) => words,
+            _ => continue,
+        };
+        similar.retain(|word| !DESTRUCTIVE.contains(&word.as_str()));
+        if hint.is_none() && !similar.is_empty() {
+            error.insert(kind, ContextValue::Strings(similar));
+        }
+    }
+
+    if let Some(hint) = hint {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(hint)]));
+    }
+    error
+}
+
+fn hint_for(words: &[OsString]) -> Option<&'static str> {
+    let typed = Vec::from_iter(words.iter().skip(1).map(|word| word.to_str().unwrap_or_default()));
+    let was_typed = |command: &&str| typed.starts_with(&Vec::from_iter(command.split(' ')));
+    HINTS.iter().find(|(commands, _)| commands.iter().any(was_typed)).map(|(_, hint)| *hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::process::HoldfastArguments;
+    use clap::Parser;
+
+    /// The tips that the command prints for this wrong command line.
+    fn tips(line: &str) -> String {
+        let words = Vec::from_iter(format!("holdfast {line}").split(' ').map(OsString::from));
+        let error = with_hint(HoldfastArguments::try_parse_from(&words).unwrap_err(), &words);
+        error.to_string().lines().filter(|line| line.contains("tip:")).collect()
+    }
+
+    #[test]
+    fn no_destructive_word_is_suggested() {
+        let mistakes = [
+            ("stop", "restore"),
+            ("restor", "restore"),
+            ("logs", "logout"),
+            ("members remov node-1", "remove"),
+            ("node force-snc node-1", "force-sync"),
+            ("drill crsh", "crash"),
+            ("up --fres", "--fresh"),
+        ];
+        for (line, destructive) in mistakes {
+            assert!(!tips(line).contains(destructive), "{line}: {}", tips(line));
+        }
+    }
+
+    #[test]
+    fn a_harmless_word_is_still_suggested() {
+        assert!(tips("statsu").contains("'status'"));
+        assert!(tips("node verfy node-1").contains("'verify'"));
+        assert!(tips("status --wach").contains("'--watch'"));
+    }
+
+    #[test]
+    fn every_hint_is_shown_and_names_commands_that_exist() {
+        for (commands, hint) in HINTS {
+            for command in *commands {
+                assert!(tips(command).contains(hint), "{command}: {}", tips(command));
+            }
+
+            for advice in hint.split('`').skip(1).step_by(2) {
+                if let Err(error) = HoldfastArguments::try_parse_from(advice.split(' ')) {
+                    assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{advice}: {error}");
+                }
+            }
+        }
+    }
+}
