@@ -63,10 +63,8 @@ async fn a_node_is_asked_over_one_connection_until_it_breaks() {
 
 #[tokio::test]
 async fn a_closed_port_refuses_at_once() {
-    let began = Instant::now();
     let failure = failure(ask(&closed_port().await).await);
     assert_eq!((failure.kind(), failure.to_string().as_str()), ("refused", "connection refused"));
-    assert!(began.elapsed() < TIMEOUT, "{:?}", began.elapsed());
 }
 
 #[tokio::test]

@@ -126,9 +126,17 @@ fn a_cargo_project_is_built_once_and_its_programs_run_in_batches() {
         cluster.start_worker("", 2).await.unwrap();
         let project = tempfile::tempdir().unwrap();
         let manifest = "[package]\nname = \"sample\"\nversion = \"0.1.0\"\nedition = \"2021\"\n[workspace]\n";
-        let library = "#[cfg(test)] mod tests { #[test] fn one() {} #[test] #[ignore = \"slow\"] fn two() {} }\n";
+        let many = String::from_iter((0..40).map(|number| format!("#[test] fn t{number}() {{}}\n")));
+        let library = format!("{many}#[test] #[ignore = \"slow\"] fn ignored() {{}}\n");
+        let notes = tempfile::tempdir().unwrap();
+        let count_build = format!(
+            "fn main() {{ std::fs::write(format!(\"{}/{{}}\", std::process::id()), \"\").unwrap(); \
+             println!(\"cargo:rerun-if-changed=build.rs\") }}\n",
+            notes.path().display()
+        );
         let other = "#[test] fn three() { assert_eq!(1, 2, \"the reason\") }\n#[test] #[should_panic] fn four() { panic!() }\n";
-        for (name, text) in [("Cargo.toml", manifest), ("src/lib.rs", library), ("tests/other.rs", other)] {
+        let files = [("Cargo.toml", manifest), ("build.rs", &count_build), ("src/lib.rs", &library), ("tests/other.rs", other)];
+        for (name, text) in files {
             let file = project.path().join(name);
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, text).unwrap();
@@ -136,9 +144,16 @@ fn a_cargo_project_is_built_once_and_its_programs_run_in_batches() {
         let ran = test(&cluster, project.path(), Path::new("."), &["cargo", "--offline"]);
         let (out, err) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
         assert_eq!(ran.status.code(), Some(1), "{out}{err}");
-        assert!(out.contains("2 passed, 1 failed, 1 skipped in "), "{out}{err}");
+        assert!(out.contains("41 passed, 1 failed, 1 skipped in "), "{out}{err}");
         assert!(err.contains("::other three   "), "{err}");
         assert!(out.contains("the reason"), "{out}");
+
+        assert_eq!(std::fs::read_dir(notes.path()).unwrap().count(), 1, "the build script's runs");
+        let mut show = Command::new(Binaries::find().unwrap().path("holdfast").unwrap());
+        show.args(["runs", "show", "last", "--json", "--coordinators", &cluster.addresses().join(",")]);
+        let run: Value = serde_json::from_slice(&show.output().unwrap().stdout).unwrap();
+        let batches = run["tasks"]["completed"].as_u64().unwrap();
+        assert!((2..=21).contains(&batches), "{batches} batches for 43 tests");
     });
 }
 
