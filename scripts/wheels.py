@@ -1,6 +1,6 @@
 """Packs Holdfast's programs into wheels, so that pip and uv can install them.
 
-`./dev release` runs this file as `wheels.py PREFIX PLATFORM OUTPUT`, where PREFIX has the folders `bin` and `lib` of an
+`./dev release` runs this file as `wheels.py PREFIX PLATFORM OUTPUT`, where PREFIX is the folder `usr` of an
 installation. It is also the build backend that `pyproject.toml` names, for installs from a checkout or a git URL.
 """
 
@@ -21,8 +21,11 @@ import zipfile
 from dataclasses import dataclass
 from pathlib import Path
 
+from notices import PACKAGES, notices
+
 ROOT = Path(__file__).resolve().parent.parent
 LICENSES = ("LICENSE", "LICENSE-APACHE", "LICENSE-MIT")
+NOTICES = "THIRD-PARTY-NOTICES"
 LIBRARY = "libduckdb.so"
 # The programs look for the library here, relative to the parent of their own folder (coordinator/build.rs).
 LIBRARY_FOLDER = "lib/holdfast"
@@ -62,12 +65,41 @@ def version() -> str:
     return str(re.findall(r'(?m)^version = "(.*)"', (ROOT / "Cargo.toml").read_text(encoding="utf-8"))[0])
 
 
-def pack(distribution: Distribution, programs: Path, library: Path | None, platform: str, output: Path) -> Path:
+def tag(platform: str) -> str:
+    return f"py3-none-{platform}"
+
+
+def native_platform() -> str:
+    return sysconfig.get_platform().replace("-", "_")
+
+
+def native_notices() -> bytes:
+    return notices(f"{os.uname().machine}-unknown-linux-gnu").encode()
+
+
+def description(distribution: Distribution, platform: str, third_party: bytes) -> dict[str, bytes]:
+    """The files of the folder `.dist-info` that are known before anything is compiled, by their names."""
+    wheel = f"Wheel-Version: 1.0\nGenerator: holdfast\nRoot-Is-Purelib: false\nTag: {tag(platform)}\n"
+
+    files = {name: (ROOT / name).read_bytes() for name in LICENSES}
+    files[NOTICES] = third_party
+    files["METADATA"] = distribution.metadata().encode()
+    files["WHEEL"] = wheel.encode()
+    return files
+
+
+def require_cargo() -> None:
+    if not shutil.which("cargo"):
+        sys.exit("Building Holdfast needs Rust, but cargo is not on PATH. Install Rust with rustup, or use a wheel.")
+
+
+def pack(
+    distribution: Distribution, programs: Path, library: Path | None, third_party: bytes, platform: str, output: Path
+) -> Path:
     """Writes a wheel into the folder `output`, and returns its path."""
-    tag = f"py3-none-{platform}"
     data = f"{distribution.stem}.data"
     info = f"{distribution.stem}.dist-info"
-    path = output / f"{distribution.stem}-{tag}.whl"
+    path = output / f"{distribution.stem}-{tag(platform)}.whl"
     record: list[str] = []
 
     with zipfile.ZipFile(path, "w") as wheel:
@@ -85,10 +117,8 @@ def pack(distribution: Distribution, programs: Path, library: Path | None, platf
         if library:
             add(f"{data}/data/{LIBRARY_FOLDER}/{LIBRARY}", library.read_bytes())
 
-        for name in LICENSES:
-            add(f"{info}/{name}", (ROOT / name).read_bytes())
-        add(f"{info}/METADATA", distribution.metadata().encode())
-        add(f"{info}/WHEEL", f"Wheel-Version: 1.0\nGenerator: holdfast\nRoot-Is-Purelib: false\nTag: {tag}\n".encode())
+        for name, content in description(distribution, platform, third_party).items():
+            add(f"{info}/{name}", content)
         add(f"{info}/RECORD", "".join([*record, f"{info}/RECORD,,\n"]).encode())
     return path
 
@@ -112,8 +142,7 @@ def build_name() -> str:
 
 def compile_programs(library: Path, scratch: str) -> Path:
     """Returns the folder with the programs. Exits if they don't compile."""
-    packages = ["--package=coordinator", "--package=cli", "--package=monitor", "--package=recovery"]
-    command = ["cargo", "build", "--locked", "--release", "--message-format=json-render-diagnostics", *packages]
+    command = ["cargo", "build", "--locked", "--release", "--message-format=json-render-diagnostics", *PACKAGES]
     variables = {"CARGO_TARGET_DIR": scratch, **os.environ, "DUCKDB_LIB_DIR": str(library.parent)}
     # With this, the programs don't look for DuckDB in this checkout, which the installer may delete.
     variables["HOLDFAST_BUILD"] = build_name()
@@ -131,22 +160,22 @@ def compile_programs(library: Path, scratch: str) -> Path:
 
 
 def prepare_metadata_for_build_wheel(metadata_directory: str, config_settings: object = None) -> str:
+    require_cargo()
     info = Path(metadata_directory, f"{STACK.stem}.dist-info")
     info.mkdir()
-    (info / "METADATA").write_text(STACK.metadata(), encoding="utf-8")
+    for name, content in description(STACK, native_platform(), native_notices()).items():
+        (info / name).write_bytes(content)
     return info.name
 
 
 def build_wheel(wheel_directory: str, config_settings: object = None, metadata_directory: object = None) -> str:
-    if not shutil.which("cargo"):
-        sys.exit("Building Holdfast needs Rust, but cargo is not on PATH. Install Rust with rustup, or use a wheel.")
+    require_cargo()
     library = prebuilt_library()
 
     # uv keeps its checkouts, so the build's files must not stay in this one.
     with tempfile.TemporaryDirectory(prefix="target-", dir=ROOT) as scratch:
         programs = compile_programs(library, scratch)
-        platform = sysconfig.get_platform().replace("-", "_")
-        return pack(STACK, programs, library, platform, Path(wheel_directory)).name
+        return pack(STACK, programs, library, native_notices(), native_platform(), Path(wheel_directory)).name
 
 
 def build_editable(wheel_directory: str, config_settings: object = None, metadata_directory: object = None) -> str:
@@ -164,8 +193,9 @@ def build_sdist(sdist_directory: str, config_settings: object = None) -> str:
 def main() -> None:
     prefix, platform, output = sys.argv[1:]
     programs = Path(prefix, "bin")
-    pack(COMMAND, programs, None, platform, Path(output))
-    pack(STACK, programs, Path(prefix, LIBRARY_FOLDER, LIBRARY), platform, Path(output))
+    third_party = Path(prefix, "share/doc/holdfast", NOTICES).read_bytes()
+    pack(COMMAND, programs, None, third_party, platform, Path(output))
+    pack(STACK, programs, Path(prefix, LIBRARY_FOLDER, LIBRARY), third_party, platform, Path(output))
 
 
 if __name__ == "__main__":

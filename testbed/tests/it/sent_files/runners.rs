@@ -98,6 +98,7 @@ def test_environment():
     team.write("home/usr", &files.map(|file| (file, "stands for a large file")));
     let install = format!(
         r#"cp -a '{tools}/..' .venv && sed -i "1s|.*|#!$PWD/.venv/bin/python3|" .venv/bin/pytest &&
+        mkdir -p ../usr/share/doc/holdfast && touch ../usr/share/doc/holdfast/THIRD-PARTY-NOTICES &&
         python3 -B '{root}/scripts/wheels.py' ../usr any .. &&
         if .venv/bin/python3 -c 'import pip'; then pip='-m pip'; else pip=$(echo '{root}'/.tools/usr/share/python-wheels/pip-*.whl)/pip; fi &&
         .venv/bin/python3 $pip install --quiet --no-index ../holdfast_stack-*.whl &&
