@@ -101,14 +101,22 @@ make_debian_package() { # FOLDER-OF-PROGRAMS-THAT-RUN-HERE CARGO-DEB-ARGUMENTS..
         "$1/holdfast" completions "$shell" >"release/completions/$shell"
     done
     cp "${DUCKDB_LIB_DIR:-.duckdb}/libduckdb.so" release/
+    python3 -B scripts/notices.py "$release_target" >release/THIRD-PARTY-NOTICES
     .tools/cargo-deb/bin/cargo-deb --no-build --locked -p coordinator "${@:2}" --output release
-    rm -r release/libduckdb.so release/completions
+    rm -r release/{libduckdb.so,completions,THIRD-PARTY-NOTICES}
     dpkg-deb -x release/*_"$release_arch".deb "$release_root"
+}
+
+# Builds the Dockerfile with the release's files, and saves the image for `docker load`.
+save_image() { # BUILDER VERSION
+    local image=holdfast:$2
+    "$1" build --platform "linux/$release_arch" --build-arg "TARGETARCH=$release_arch" --tag "$image" .
+    "$1" save "$image" | gzip >"release/holdfast-$2-image-$release_arch.tar.gz"
 }
 
 # What people install.
 release() {
-    local profile=release architecture version build name tool runs_here wheel_platform
+    local profile=release architecture version build name tool runs_here wheel_platform builder='' with_chart=''
     architecture=$(uname -m)
     while [ $# -gt 0 ]; do
         case "$1" in
@@ -117,7 +125,9 @@ release() {
             --profile=*) profile=$(profile_among "$1") ;;
             --arch) [ $# -ge 2 ] || fail "--arch wants amd64 or arm64"; architecture=$2; shift ;;
             --arch=*) architecture=${1#*=} ;;
-            *) fail "release takes --arch amd64|arm64, and --pgo or --profile debug, not: $1" ;;
+            --image) builder=$(command -v docker || command -v podman) || fail "--image needs docker or podman" ;;
+            --chart) helm_program || fail "--chart needs helm"; with_chart=yes ;;
+            *) fail "release takes --arch amd64|arm64, --image, --chart, and --pgo or --profile debug, not: $1" ;;
         esac
         shift
     done
@@ -156,6 +166,8 @@ release() {
     cp "$release_root/usr/bin/holdfast" "release/$name"
     tar -C "$release_root" --owner=0 --group=0 --transform "s|^\./usr|$name|" -czf "release/$name.tar.gz" ./usr
     python3 -B scripts/wheels.py "$release_root/usr" "$wheel_platform" release
+    [ -z "$builder" ] || save_image "$builder" "$version"
+    [ -z "$with_chart" ] || PATH="$PATH:$root/.tools/helm/bin" helm package deploy/helm/holdfast --destination release
 
     # A builder of images that names no architecture takes this machine's files.
     choose_architecture "$(uname -m)"

@@ -70,6 +70,10 @@ thorough_part() {
     step "thorough: tests" rust_tests thorough default "${thorough_rust_tests[@]}" --skip slow::
     step "thorough: list" every_listed_test_ran
     step_on_hosts
+    step documentation document
+    # Debian has no package of cargo-deny, so even CI may lack it.
+    if deny_program; then step licences check_licences
+    else row skipped licences "cargo-deny is missing, and micromamba could not fetch it"; fi
 }
 
 # Fails if .config/thorough-tests.txt names a test that was renamed or deleted.
@@ -95,7 +99,6 @@ interfaces_part() {
     else
         skipped "Kubernetes manifests" "kubectl 1.27 or newer, or kubernetes-validate $kubernetes_validate_version, is missing"
     fi
-    step documentation document
 }
 
 # Everyday events on a real Kubernetes. Few machines can run it, so a skip is no failure.

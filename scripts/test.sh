@@ -122,6 +122,9 @@ step_with() { # TOOL DEBIAN-PACKAGE NAME COMMAND...
 
 document() { RUSTDOCFLAGS="-D warnings" cargo_debug doc --no-deps; }
 
+# The advisories are left out, because they need a database from the internet.
+check_licences() { PATH="$PATH:$root/.tools/cargo-deny/bin" cargo deny --locked check --hide-inclusion-graph licenses bans sources; }
+
 # Warnings are no errors to the compiler, because `./dev up` shares this build and must work with any later Rust.
 build_and_lint() {
     clippy-driver --version >/dev/null || { say "clippy is missing: rustup component add clippy"; return 1; }

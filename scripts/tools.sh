@@ -80,6 +80,14 @@ helm_program() {
     micromamba create -y -q -p "$root/.tools/helm" -c conda-forge kubernetes-helm
 }
 
+# cargo-deny: the system's, or conda-forge's where micromamba is here.
+deny_program() {
+    command -v cargo-deny >/dev/null || [ -x .tools/cargo-deny/bin/cargo-deny ] && return
+    command -v micromamba >/dev/null || return 1
+    say "fetching cargo-deny from conda-forge into .tools"
+    micromamba create -y -q -p "$root/.tools/cargo-deny" -c conda-forge cargo-deny
+}
+
 pip_wheel() { # prints where pip's wheel of Debian's package lies
     mkdir -p .tools/incoming
     (cd .tools/incoming && apt_get download -q python3-pip-whl >apt.log 2>&1 && dpkg-deb -x python3-pip-whl_*.deb ..) || true
