@@ -1,7 +1,7 @@
 //! Golden tests that pin what nodes send to each other, and the format of their identity file.
 //!
-//! The expected values are those of a released build of version 0.1.0, which `CHANGELOG.md` calls `7f9347b` after its
-//! commit. If one of these tests fails, old and new nodes would not understand each other during a rolling upgrade.
+//! The expected values are those of a released build of version 0.1.0, commit `7f9347b`.
+//! If one of these tests fails, old and new nodes would not understand each other during a rolling upgrade.
 //!
 //! Expected bytes are written in hex, with a comment for each field. Postcard writes an integer in groups of seven bits
 //! (300 is `ac02`), and first maps a signed integer to an unsigned one (-2 is `03`). It writes a length before a list
