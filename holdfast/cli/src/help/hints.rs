@@ -48,13 +48,22 @@ pub(crate) fn with_hint(mut error: clap::Error, words: &[OsString]) -> clap::Err
             _ => continue,
         };
         similar.retain(|word| !DESTRUCTIVE.contains(&word.as_str()));
+
         if hint.is_none() && !similar.is_empty() {
             error.insert(kind, ContextValue::Strings(similar));
+        } else if kind == ContextKind::SuggestedArg {
+            // Clap has put the option into the usage line too.
+            error.remove(ContextKind::Usage);
         }
     }
 
-    if let Some(hint) = hint {
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(hint)]));
+    let mut tips = match error.remove(ContextKind::Suggested) {
+        Some(ContextValue::StyledStrs(tips)) => tips,
+        _ => Vec::new(),
+    };
+    tips.extend(hint.map(StyledStr::from));
+    if !tips.is_empty() {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     }
     error
 }
@@ -71,11 +80,11 @@ mod tests {
     use crate::process::HoldfastArguments;
     use clap::Parser;
 
-    /// The tips that the command prints for this wrong command line.
+    /// The tips and the usage line that the command prints for this wrong command line.
     fn tips(line: &str) -> String {
         let words = Vec::from_iter(format!("holdfast {line}").split(' ').map(OsString::from));
         let error = with_hint(HoldfastArguments::try_parse_from(&words).unwrap_err(), &words);
-        error.to_string().lines().filter(|line| line.contains("tip:")).collect()
+        error.to_string().lines().filter(|line| line.contains("tip:") || line.contains("Usage:")).collect()
     }
 
     #[test]
