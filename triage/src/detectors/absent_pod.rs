@@ -55,9 +55,12 @@ fn is_transient(finding: &Finding, now: &ClusterView, window: &Window) -> bool {
 
         let seconds_since = |at| seconds_between(at, now.at);
         match finding.cause {
-            // The node has stopped, so the facts about its pod are out of date.
-            Cause::Stopped => node.stopped_at.is_some_and(|at| seconds_since(at) < SURVEY_SECONDS),
-            // The same may be so if its goodbye could not have arrived.
+            // A stopped node's pod does not run. Either these facts are out of date, or the pod has a new process.
+            Cause::Stopped => {
+                let is_recent = node.stopped_at.is_some_and(|at| seconds_since(at) < SURVEY_SECONDS);
+                is_recent || may_be_missing_from_dns(pod)
+            }
+            // The facts may also be out of date if its goodbye could not have arrived.
             Cause::Crashed => {
                 let is_recent = node.last_report_at.is_some_and(|at| seconds_since(at) < SURVEY_SECONDS);
                 is_recent && !has_witness(name, now, window)

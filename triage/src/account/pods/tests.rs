@@ -222,14 +222,15 @@ fn the_last_pod_of_a_rollout_has_not_crashed_if_it_could_reach_no_peer_to_say_go
     assert!(blames_crash(false, 20) && blames_crash(true, 2));
 }
 
-#[test]
-fn a_stop_is_not_blamed_before_kubernetes_can_tell_its_reason() {
+/// For each of 20 seconds after two nodes have said goodbye, whether they count as stopped. Their pods are said to have
+/// run for `state_ms`.
+fn stop_is_blamed(state_ms: u64) -> Vec<bool> {
     let mut facts = DaemonFacts::default();
-    facts.pods = Vec::from_iter((1..=3).map(|n| pod(n, &json!({}))));
+    facts.pods = Vec::from_iter((1..=3).map(|n| pod(n, &json!({"state_ms": state_ms}))));
     let mut observer = Observer::new(Default::default(), 1.0);
     observer.observe_reports(&Answers::healthy(3, 1, 7, 0.0).0, reports::after(0.0));
 
-    let blames_stop = Vec::from_iter((1..=20).map(f64::from).map(|second| {
+    Vec::from_iter((1..=20).map(f64::from).map(|second| {
         let mut answers = Answers::healthy(3, 1, 7, second);
         for n in [2, 3] {
             let boot_nonce = answers.report(n).status.boot_nonce.clone();
@@ -242,9 +243,19 @@ fn a_stop_is_not_blamed_before_kubernetes_can_tell_its_reason() {
         let daemons = vec![HeardDaemon::new("d1".into(), 0, facts.clone())];
         let input = Input { at: reports::after(second), reports: answers.0, daemons, ..Input::default() };
         observer.observe(&input).findings.iter().any(|finding| finding.cause == Cause::Stopped)
-    }));
+    }))
+}
 
+#[test]
+fn a_stop_is_not_blamed_before_kubernetes_can_tell_its_reason() {
+    let blames_stop = stop_is_blamed(3_600_000);
     assert!(!blames_stop[..8].contains(&true) && blames_stop[19], "{blames_stop:?}");
+}
+
+#[test]
+fn a_stop_is_not_blamed_once_a_new_pod_runs() {
+    let blames_stop = stop_is_blamed(2_000);
+    assert!(!blames_stop.contains(&true), "{blames_stop:?}");
 }
 
 #[test]
