@@ -10,7 +10,7 @@
 //! - It *closes* when the last of them has cooled. That is the all-clear.
 //!
 //! Invariant: an incident only escalates, because receivers take the end of an alert for an all-clear. The exception is
-//! an incident that has been milder for [`DEESCALATION`]. Its old escalations would hide its next outage.
+//! an incident that has been milder for `DEESCALATION`. Its old escalations would hide its next outage.
 
 use crate::evidence::episode::{Episode, RELAPSE};
 use crate::fault::finding::{Finding, Severity};
