@@ -12,7 +12,7 @@ PAGER_URL = f"http://{ADDRESS}:{PORT}/page"
 
 class Pager:
     def __init__(self) -> None:
-        # The first message about each incident, by the incident's id. Later ones update that page.
+        # The first message about each incident at each severity, since an escalation is a new page. Others update it.
         self.pages: dict[str, Object] = {}
         server = http.server.ThreadingHTTPServer((ADDRESS, PORT), handler_of(self))
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -22,7 +22,7 @@ class Pager:
             if alert["status"] != "firing":
                 continue
             if path == "/page":
-                self.pages.setdefault(alert["id"], alert)
+                self.pages.setdefault(f"{alert['id']} {alert['severity']}", alert)
             elif path.startswith("/people"):
                 page = {"cause": alert["labels"]["alertname"], "nodes": [], "summary": "through Alertmanager"}
                 self.pages.setdefault(alert["fingerprint"], page)
