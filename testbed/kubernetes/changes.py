@@ -181,7 +181,8 @@ def image_mistyped_gated(trial: Trial) -> None:
     wait_until(lambda: all(map(is_stuck, ("coordinator-2", "controller-0", "monitor-0", "recovery-0"))), "new pods")
     chart.upgrade("--set", "image.tag=lab", "--no-hooks")
 
-    (remedy,) = re.findall(r"`(kubectl [^`]*delete pod [^`]*monitor-0[^`]*)`", (REPOSITORY / "docs/kubernetes.md").read_text())
+    manual = (REPOSITORY / "docs/kubernetes.md").read_text()
+    (remedy,) = re.findall(r"`(kubectl [^`]*delete pod [^`]*monitor-0[^`]*)`", manual)
     trial.paste(remedy)
     CI.kubectl("delete", "pod", "holdfast-client-0")
 
