@@ -1,5 +1,5 @@
 name: Toolchain
-description: Installs the Rust that Cargo.toml names, with cargo-nextest, and Helm. ./dev fetches everything else.
+description: Installs the Rust that Cargo.toml names, with cargo-nextest, Node and Helm. ./dev fetches everything else.
 runs:
   using: composite
   steps:
@@ -11,6 +11,9 @@ runs:
     - uses: taiki-e/install-action@v2
       with:
         tool: cargo-nextest,cargo-deny
+    - uses: actions/setup-node@v4
+      with:
+        node-version-file: web/tests/package.json
     - uses: azure/setup-helm@v4
     # Ubuntu keeps ordinary users from making namespaces, which workers use.
     - shell: bash
