@@ -82,7 +82,7 @@ build_with_pgo() {
     # Unlike RUSTFLAGS, this variable allows spaces in a path.
     CARGO_ENCODED_RUSTFLAGS=-Cprofile-use=$counts/merged.profdata build_portable dist --bins
     # LLVM puts the functions that the profile shows to be busy into sections of this name.
-    [ -n "$(find "$built/deps" -name 'libcoordinator_core-*.rlib' -newer "$counts/merged.profdata" -exec grep -lF .text.hot. {} +)" ] \
+    [ -n "$(find "$built/build" -name 'libcoordinator_core-*.rlib' -newer "$counts/merged.profdata" -exec grep -lF .text.hot. {} +)" ] \
         || fail "the compiler ignored $counts/merged.profdata: make the two builds in scripts/release.sh agree"
 }
 

@@ -54,17 +54,13 @@ fn refusal() -> Option<String> {
         return None;
     }
 
-    // Cargo puts tests into the folder `deps`, and programs into the folder above.
     let own_program = std::env::current_exe().ok()?;
-    let own_folder = own_program.parent()?;
-    if !own_folder.ends_with("deps") {
-        return None;
-    }
+    let profile_folder = program::cargo_layout::profile_folder(&own_program)?;
 
     // The monitor embeds the manual, but only the monitor's own tests depend on its text.
     let manual = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("docs");
     for name in PROGRAMS {
-        let program = own_folder.with_file_name(name);
+        let program = profile_folder.join(name);
         if let Some(source) = newer_source(&program, &manual) {
             return Some(format!(
                 "{} is older than {}; rebuild the programs with: ./dev build --profile debug",

@@ -50,8 +50,10 @@ impl Built {
 
     /// Returns the folders such as `target/debug` that the test programs were built in.
     pub fn profile_folders(&self) -> BTreeSet<&Path> {
-        let folders = self.test_programs.iter().filter_map(|program| program.parent());
-        folders.filter(|folder| folder.ends_with("deps")).filter_map(Path::parent).collect()
+        self.test_programs
+            .iter()
+            .filter_map(|test_program| program::cargo_layout::profile_folder(test_program))
+            .collect()
     }
 
     /// Returns what somebody other than cargo, such as a build script, has put beside the project's programs.
@@ -59,7 +61,7 @@ impl Built {
         let is_cargos = |entry: &std::fs::DirEntry| {
             let name = entry.file_name();
             let name = name.to_string_lossy();
-            // Cargo lists a program's sources in a `.d` file, or links the program here from `deps`.
+            // Cargo lists a program's sources in a `.d` file, or links the program here from where it was built.
             let is_artifact = entry.path().with_extension("d").exists()
                 || entry.metadata().is_ok_and(|file| file.is_file() && file.nlink() > 1);
             is_artifact || name.starts_with('.') || CARGOS_FOLDERS.contains(&&*name)

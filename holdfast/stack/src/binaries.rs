@@ -10,18 +10,15 @@ pub struct Binaries {
 }
 
 impl Binaries {
-    /// Uses the folder that HOLDFAST_BIN_DIR names, or else the folder of the running program. For a test executable in
-    /// cargo's `deps` folder, it uses the parent of `deps`.
+    /// Uses the folder that HOLDFAST_BIN_DIR names, or else the folder of the running program. For a test program, it
+    /// uses the folder of cargo's profile, such as `target/debug`.
     pub fn find() -> Result<Binaries, Error> {
         if let Some(folder) = std::env::var_os("HOLDFAST_BIN_DIR") {
             return Ok(Binaries { folder: folder.into() });
         }
         let own = std::env::current_exe().map_err(Error::io("find the running program"))?;
-        let mut folder = own.parent().unwrap_or(Path::new(".")).to_owned();
-        if folder.file_name().is_some_and(|name| name == "deps") {
-            folder.pop();
-        }
-        Ok(Binaries { folder })
+        let folder = program::cargo_layout::profile_folder(&own).or(own.parent()).unwrap_or(Path::new("."));
+        Ok(Binaries::in_folder(folder))
     }
 
     /// The programs in `folder`.

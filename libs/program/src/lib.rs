@@ -4,6 +4,7 @@
 //! Nothing here opens a socket or knows the cluster.
 
 pub mod arguments;
+pub mod cargo_layout;
 pub mod changes;
 pub mod checks;
 pub mod condition;

@@ -13,7 +13,7 @@ const CRATE: [(&str, &str); 6] = [
         "tests/shop.rs",
         r#"#[test] fn opens() {
             assert_eq!(std::process::Command::new(env!("CARGO_BIN_EXE_shop")).output().unwrap().stdout, b"open");
-            assert!(std::env::current_exe().unwrap().with_file_name("../examples/demo").exists());
+            assert!(std::path::Path::new(env!("CARGO_BIN_EXE_shop")).with_file_name("examples/demo").exists());
             assert_eq!(std::env::var("INSTA_WORKSPACE_ROOT").unwrap(), env!("CARGO_MANIFEST_DIR"));
         }
         #[test] fn price() {
