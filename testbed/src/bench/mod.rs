@@ -13,6 +13,7 @@
 
 pub mod etcd;
 pub mod fleet;
+mod floor;
 pub mod gaps;
 pub mod grpc;
 pub mod http_limit;

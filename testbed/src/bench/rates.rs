@@ -10,7 +10,7 @@ use super::report::{Run, Series};
 use super::sample::{Processor, Sample};
 use super::{
     Arguments, Case, ETCD_GRPC, ETCD_HTTP, Findings, HOLDFAST, HTTP_LIMIT, LEADER_LIMIT, WARM_UP, batch_body,
-    body, grpc, mass, pids,
+    body, floor, grpc, mass, pids,
 };
 use crate::{Cluster, Error};
 use api::task::Submitted;
@@ -124,6 +124,7 @@ pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(
     let own = pids(&cluster);
     let mut acknowledged = 0;
     if arguments.wants(Case::Writes) {
+        floor::measure(cluster.folder(), findings)?;
         let mut shots = Vec::new();
         for clients in arguments.clients.iter().copied() {
             shots.extend(writes(clients, &leader, &own, &limit, etcd.as_ref()));

@@ -19,6 +19,8 @@ pub struct Run {
     pub cpu_us: f64,
     /// Processor time of the load generator for one operation, microseconds.
     pub generator_cpu_us: f64,
+    /// Context switches of the tested processes for one operation.
+    pub switches: f64,
     pub acknowledged: u64,
     pub refused: u64,
     pub broken: u64,
@@ -37,6 +39,7 @@ impl Run {
             p99_ms: sample.percentile_ms(0.99),
             cpu_us: processor.tested_seconds * 1e6 / operations,
             generator_cpu_us: processor.own_seconds * 1e6 / operations,
+            switches: processor.tested_switches as f64 / operations,
             acknowledged: sample.acknowledged,
             refused: sample.refused,
             broken: sample.broken,
@@ -81,6 +84,8 @@ pub struct Series {
     pub cpu_us: Spread,
     /// Processor time of the generator for one operation, microseconds.
     pub generator_cpu_us: Spread,
+    /// Context switches of the tested processes for one operation.
+    pub switches: Spread,
     /// Operations a second beside the HTTP limit's in the same run.
     pub of_http_limit: Option<f64>,
     /// Operations a second beside etcd's (gRPC) in the same run.
@@ -101,6 +106,7 @@ impl Series {
             p99_ms: spread(|r| r.p99_ms),
             cpu_us: spread(|r| r.cpu_us),
             generator_cpu_us: spread(|r| r.generator_cpu_us),
+            switches: spread(|r| r.switches),
             of_http_limit: None,
             of_etcd: None,
             runs,
@@ -273,6 +279,7 @@ impl Report {
             "p99 ms",
             "CPU us",
             "+ generator",
+            "switches",
             "x HTTP limit",
             "x etcd",
         ]);
@@ -288,6 +295,7 @@ impl Report {
                 format!("{:.2}", series.p99_ms.median),
                 format!("{:.1}", series.cpu_us.median),
                 format!("{:.1}", series.generator_cpu_us.median),
+                format!("{:.1}", series.switches.median),
                 ratio(series.of_http_limit),
                 ratio(series.of_etcd),
             ]);

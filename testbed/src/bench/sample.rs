@@ -80,13 +80,15 @@ impl Sample {
     }
 }
 
-/// Processor time of processes, this one apart.
+/// Processor time and context switches of processes, this one apart.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Processor {
     /// Seconds used by the processes under test.
     pub tested_seconds: f64,
     /// Seconds used by this process, which makes the load.
     pub own_seconds: f64,
+    /// Context switches of the processes under test.
+    pub tested_switches: u64,
 }
 
 impl Processor {
@@ -95,6 +97,7 @@ impl Processor {
         Processor {
             tested_seconds: pids.iter().map(|pid| seconds_of(&pid.to_string())).sum(),
             own_seconds: seconds_of("self"),
+            tested_switches: pids.iter().copied().map(switches_of).sum(),
         }
     }
 
@@ -103,6 +106,7 @@ impl Processor {
         Processor {
             tested_seconds: self.tested_seconds - earlier.tested_seconds,
             own_seconds: self.own_seconds - earlier.own_seconds,
+            tested_switches: self.tested_switches.saturating_sub(earlier.tested_switches),
         }
     }
 }
@@ -111,6 +115,16 @@ impl Processor {
 fn seconds_of(pid: &str) -> f64 {
     let ticks = program::proc_files::stat(pid).map_or(0, |stat| stat.utime + stat.stime);
     ticks as f64 / rustix::param::clock_ticks_per_second() as f64
+}
+
+/// Voluntary and involuntary context switches of a process. Linux counts them by thread, and forgets a thread's count
+/// when it ends.
+fn switches_of(pid: u32) -> u64 {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let statuses: String =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok()).collect();
+    let counts = statuses.lines().filter_map(|line| line.split_once("voluntary_ctxt_switches:"));
+    counts.filter_map(|(_, count)| count.trim().parse::<u64>().ok()).sum()
 }
 
 /// Bytes of memory that a process holds, shared libraries included.
@@ -136,6 +150,16 @@ mod tests {
         assert_eq!(sample.per_second(), 50.5);
         let refused = Sample { refused: 3, first_refusal: Some("503: full".into()), ..Sample::default() };
         assert!(refused.checked().unwrap_err().to_string().contains("503: full"));
+    }
+
+    #[test]
+    fn each_sleep_of_a_further_thread_is_a_context_switch() {
+        let count_after_sleeps = || {
+            (0..50).for_each(|_| std::thread::sleep(std::time::Duration::from_millis(1)));
+            switches_of(std::process::id())
+        };
+        assert!(std::thread::spawn(count_after_sleeps).join().unwrap() >= 50);
+        assert_eq!(switches_of(u32::MAX), 0);
     }
 
     #[test]

@@ -152,7 +152,7 @@ impl Bench {
             () = self.show_progress() => {}
         }
         await_whole(&self.client, self.workload.tasks).await?;
-        let Processor { tested_seconds, own_seconds } = Processor::used(&pids).since(before);
+        let Processor { tested_seconds, own_seconds, .. } = Processor::used(&pids).since(before);
         self.note(
             "processor time of the fill",
             Ok(format!("nodes {tested_seconds:.1} s, filler {own_seconds:.1} s")),
