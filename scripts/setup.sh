@@ -1,15 +1,15 @@
 # shellcheck shell=bash
 # Sourced by ./dev: finds or fetches the DuckDB library.
 
-# The DuckDB that crate `duckdb` 1.10506 binds, as its makers publish it for Node. The hashes are
+# The DuckDB that crate `duckdb` 1.20001 binds, as its makers publish it for Node. The hashes are
 # those of the library file itself, so it does not matter which way it came.
-duckdb_version=1.5.6
-duckdb_package_version=1.5.6-r.1
+duckdb_version=2.0.1
+duckdb_package_version=2.0.1-r.2
 
 pinned_hash() { # PLATFORM; prints nothing if none is pinned for it
     case "$1" in
-        linux-x64) echo 3f4962cdd266eab2b479a5b5a4a6d063d279b2954ae814ed00385d553b747633 ;;
-        linux-arm64) echo 23686593dba4ec22c6e581bb1c843b3964e84c4bc4d0063d8b4daddd2e20e30a ;;
+        linux-x64) echo 8c21ed8e6016bda56658332f00cc3c36c9fe37950a18ce5fd25d963d848e2b8b ;;
+        linux-arm64) echo dd5376a6a9b7c3ea3e1bcbddc8b7a112f96dc98d2ad8ce99f8dcffa8b1a71529 ;;
     esac
 }
 
@@ -57,7 +57,7 @@ library_from_npm() { # PLATFORM FOLDER
     command -v npm >/dev/null || { say "  npm is not here"; return 1; }
 
     folder=$(mktemp -d)
-    say "  from npm: $package (24 MB)"
+    say "  from npm: $package (29 MB)"
     if ! (cd "$folder" && npm pack --silent "$package" >npm.log 2>&1 && tar xzf ./*.tgz package/libduckdb.so); then
         tail -n 3 "$folder/npm.log" 2>/dev/null || true
         rm -rf "$folder"
@@ -79,7 +79,7 @@ library_from_crate() {
     elsewhere=$(mktemp -d)
     say "  by the crate's own download of DuckDB $duckdb_version"
     if ! (cd "$elsewhere" && env -u DUCKDB_LIB_DIR DUCKDB_DOWNLOAD_LIB=1 cargo check --locked --quiet \
-        --manifest-path "$root/Cargo.toml" --target-dir "$elsewhere/target" -p libduckdb-sys \
+        --manifest-path "$root/Cargo.toml" --target-dir "$elsewhere/target" -p coordinator-store --features download \
         >"$elsewhere/log" 2>&1); then
         grep -m 3 -iE 'failed|error' "$elsewhere/log" || true
         rm -rf "$elsewhere"

@@ -33,7 +33,7 @@ pub fn main(trim_allocator: fn()) -> ExitCode {
         None => arguments.data_dir(),
     });
 
-    process::block_on(async {
+    let code = process::block_on(async {
         let outcome = match command {
             Some(command) => Ok(command.run().await),
             None => run_node(&arguments).await.inspect_err(|error| record_failed_start(&arguments, error)),
@@ -44,7 +44,8 @@ pub fn main(trim_allocator: fn()) -> ExitCode {
             cli::json_error::JsonError::failed(message).print();
             ExitCode::FAILURE
         })
-    })
+    });
+    program::end(code)
 }
 
 /// Records why a start failed in the data directory, where the recovery daemon on this host finds it.

@@ -30,7 +30,6 @@ use api::condition::{Program, Stated};
 use jiff::{SignedDuration, Timestamp};
 use program::condition::Reason;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
@@ -141,7 +140,7 @@ pub(crate) async fn run(
     mut scraper: Scraper,
     mut client_prober: Option<ClientProber>,
     journal: &mut Option<Journal>,
-) -> Infallible {
+) -> ! {
     // The observer is told which cluster the previous run of the monitor watched.
     let known_cluster = journal.as_ref().and_then(Journal::known_cluster);
     let new_observer = |cluster| {

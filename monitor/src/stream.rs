@@ -15,7 +15,6 @@ use crate::pages::RenderedParts;
 use axum::response::sse::Event;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -195,7 +194,7 @@ impl Hub {
 
     /// Takes a slot for one more stream, if one is free.
     pub fn take_slot(self: &Arc<Self>) -> Option<StreamSlot> {
-        let taken = self.streams.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
+        let taken = self.streams.try_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
             (open < MAX_STREAMS).then_some(open + 1)
         });
         taken.ok().map(|_| StreamSlot(self.clone()))
@@ -254,7 +253,7 @@ impl Hub {
         page: WatchedPage,
         last_id: Option<&str>,
         end: impl Future<Output = ()> + Send + 'static,
-    ) -> ReceiverStream<Result<Event, Infallible>> {
+    ) -> ReceiverStream<Result<Event, !>> {
         let (sender, receiver) = mpsc::channel(STREAM_BUFFER_EVENTS);
         let position = self.position(last_id);
         let hub = self.clone();
@@ -279,7 +278,7 @@ impl Hub {
         &self,
         page: &WatchedPage,
         position: Position,
-        sender: &mpsc::Sender<Result<Event, Infallible>>,
+        sender: &mpsc::Sender<Result<Event, !>>,
     ) -> Option<()> {
         let mut changed = self.changed.subscribe();
         let mut since = match position {

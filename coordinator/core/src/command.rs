@@ -12,6 +12,7 @@
 
 pub(crate) mod format1;
 
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -355,9 +356,10 @@ impl Command {
     /// The bytes that go into a batch.
     pub fn encode(&self) -> Vec<u8> {
         // Most commands fit into 512 bytes, so the buffer rarely has to grow.
-        let buffer = Vec::with_capacity(512);
+        let mut buffer = Vec::with_capacity(512);
         // Serialising plain structs into memory has no failure.
-        postcard::to_extend(self, buffer).unwrap_or_default()
+        let _ = postcard::to_extend(self, &mut buffer);
+        buffer
     }
 
     /// Whether these bytes from [`Command::encode`] are a [`Command::RevokeToken`].
@@ -413,7 +415,7 @@ impl Batch {
         let size: usize = commands.iter().map(|c| c.as_ref().len()).sum();
         let mut out = Vec::with_capacity(size + 32);
         out.push(BATCH_VERSION);
-        out.extend(postcard::to_stdvec(&(stamp, commands.len())).unwrap_or_default());
+        out.extend(postcard::to_vec(&(stamp, commands.len())).unwrap_or_default());
         for command in commands {
             out.extend_from_slice(command.as_ref());
         }
@@ -432,7 +434,7 @@ impl Batch {
 
     /// Reads an entry's data.
     pub fn decode(data: &[u8]) -> Result<Batch, DecodeError> {
-        let malformed = |e: postcard::Error| DecodeError::Malformed(e.to_string());
+        let malformed = |e: DeserializerError<UnexpectedEnd, !>| DecodeError::Malformed(e.to_string());
         let (version, rest) = data.split_first().ok_or_else(|| DecodeError::Malformed("empty".into()))?;
         if !(format1::VERSION..=BATCH_VERSION).contains(version) {
             return Err(DecodeError::Version { found: *version });

@@ -189,7 +189,7 @@ impl App {
         let (access, revoked_tokens) = open_access(entrance, &config, &node).map_err(unread)?;
         let forwarding = NodeClient::new(access.tls().cloned(), forward::configure_client)
             .map_err(|e| format!("can't create the forwarding client: {e}"))?;
-        let own_address = HeaderValue::from_str(&config.address())
+        let own_address = HeaderValue::from_bytes(config.address().as_bytes())
             .map_err(|e| format!("the node's address can't be used in a header: {e}"))?;
         telemetry.set_serves_tls(config.enable_tls);
 

@@ -11,7 +11,6 @@ use axum::http::response::Builder;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::Response;
 use coordinator_core::members::MemberStatus;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio_stream::StreamExt;
 
@@ -31,9 +30,9 @@ pub(crate) struct Relay {
 }
 
 impl<S: Sync> FromRequestParts<S> for Relay {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Relay, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Relay, !> {
         Ok(Relay {
             uri: parts.uri.clone(),
             authorization: parts.headers.get(header::AUTHORIZATION).cloned(),
@@ -62,7 +61,8 @@ impl Relay {
     /// timeout for the answer to begin: this node waits for as long as the peer is reachable.
     pub async fn ask(&self, app: &App, peer: &MemberStatus) -> Option<Response> {
         let url = format!("{}://{}{}", app.forwarding.scheme(), peer.address, self.uri.path_and_query()?);
-        let own_name = HeaderValue::from_str(app.node.node_id()).unwrap_or(HeaderValue::from_static("?"));
+        let own_name =
+            HeaderValue::from_bytes(app.node.node_id().as_bytes()).unwrap_or(HeaderValue::from_static("?"));
         let mut request = app.forwarding.get().get(url).header(FORWARDED_BY, &own_name);
         if let Some(token) = &self.authorization {
             request = request.header(header::AUTHORIZATION, token);

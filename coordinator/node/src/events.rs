@@ -210,7 +210,7 @@ impl Events {
 
     /// Takes a slot for one more listener, if a slot is free.
     pub fn take_listener_slot(&self) -> Option<ListenerSlot> {
-        let taken = self.0.listeners.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
+        let taken = self.0.listeners.try_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
             (open < MAX_LISTENERS).then_some(open + 1)
         });
         taken.ok().map(|_| ListenerSlot(self.clone()))

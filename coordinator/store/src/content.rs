@@ -48,7 +48,7 @@ pub fn prints_of(effects: &[Effect]) -> BTreeMap<u64, TaskFingerprint> {
 /// Hashes a row of `tasks` or `results` into the fingerprint of its task.
 fn add_row(prints: &mut BTreeMap<u64, TaskFingerprint>, row: &Row) {
     // Skip the columns before `seq`. They hold the row's position in the log, which the state machine does not keep.
-    let content = postcard::to_stdvec(&row.cells[row.table.position("seq")..]).unwrap_or_default();
+    let content = postcard::to_vec(&row.cells[row.table.position("seq")..]).unwrap_or_default();
     let hash = xxhash_rust::xxh3::xxh3_128(&content);
     let print = prints.entry(row.number("seq")).or_default();
     if row.table == TASKS { print.spec = hash } else { print.result = Some(hash) }

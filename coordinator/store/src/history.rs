@@ -114,8 +114,7 @@ impl Store {
 
         let to_wire = |frame: Frame| (RawBytes(frame.bytes), frame.unpacked_bytes);
         let rows: Vec<_> = rows.into_iter().map(|row| (row.cells, row.frame.map(to_wire))).collect();
-        let bytes =
-            postcard::to_stdvec(&rows).map_err(|error| StoreError::Absent { why: error.to_string() })?;
+        let bytes = postcard::to_vec(&rows).map_err(|error| StoreError::Absent { why: error.to_string() })?;
         Ok(Some((bytes, last)))
     }
 

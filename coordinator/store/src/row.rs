@@ -140,7 +140,7 @@ impl<'a> Row<'a> {
         }
 
         let failed = |why: &str| StoreError::Absent { why: format!("a text can't be compressed: {why}") };
-        let plain = postcard::to_stdvec(&long_texts).map_err(|error| failed(&error.to_string()))?;
+        let plain = postcard::to_vec(&long_texts).map_err(|error| failed(&error.to_string()))?;
         if plain.len() > MAX_ROW_BYTES {
             return Err(StoreError::TooLarge { table: self.table.name, bytes: plain.len() as u64 });
         }

@@ -298,6 +298,9 @@ fn duckdb_config(file: &Path, options: &StoreOptions, access: Access) -> duckdb:
         // addition to the cache of the next database.
         .with("allocator_bulk_deallocation_flush_threshold", "64MiB")?
         .with("max_vacuum_tasks", "0")?;
+    for (key, value) in program::duckdb_settings::COMMON {
+        config = config.with(key, value)?;
+    }
     if access != Access::Write {
         return Ok(config);
     }

@@ -186,8 +186,12 @@ impl Transaction<'_> {
 
 /// Serializes a row's identity cells, so that they can be hashed and compared.
 fn identity_bytes<'a>(cells: impl Iterator<Item = &'a Cell<'a>>) -> Vec<u8> {
-    // Writing to a vector can't fail.
-    cells.fold(Vec::new(), |bytes, cell| postcard::to_extend(cell, bytes).unwrap_or_default())
+    let mut bytes = Vec::new();
+    for cell in cells {
+        // Writing to a vector can't fail.
+        let _ = postcard::to_extend(cell, &mut bytes);
+    }
+    bytes
 }
 
 /// An SQL condition that is true where `column` has one of these numbers or times. It may be true for other values too.

@@ -177,7 +177,7 @@ pub fn with_scheme(address: &str) -> String {
 
 /// A value parser for clap that applies [`with_scheme`].
 pub fn address() -> impl clap::builder::TypedValueParser<Value = String> {
-    |text: &str| Ok::<_, std::convert::Infallible>(with_scheme(text))
+    |text: &str| Ok::<_, !>(with_scheme(text))
 }
 
 /// Tells a user who is logged in that commands go to the profile's cluster, and not to the stack on this machine.

@@ -17,7 +17,6 @@ use client::{Client, ClientError, Repeat};
 use program::secrets::without_login;
 use runners::checkout;
 use serde_json::json;
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -86,7 +85,7 @@ impl StartedRun {
     /// Keeps the cluster from finishing an unattended run, until the future is dropped.
     ///
     /// This repeats the request that started the run. Each such request makes the ten idle seconds begin again.
-    pub async fn keep_open(&self) -> Infallible {
+    pub async fn keep_open(&self) -> ! {
         loop {
             tokio::time::sleep(KEEP_OPEN_INTERVAL).await;
             // Errors are ignored, because the submission meets the same errors and reports them.

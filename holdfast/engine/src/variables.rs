@@ -11,7 +11,6 @@ use client::{Client, Repeat};
 use runners::Mask;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::env::VarError;
 use std::path::Path;
 use std::time::Duration;
@@ -196,9 +195,9 @@ impl Passed {
     }
 
     /// Repeats the offer until the future is dropped, because a new leader does not have the values.
-    pub async fn keep_offering(&self, client: &Client, run_id: &str) -> Infallible {
+    pub async fn keep_offering(&self, client: &Client, run_id: &str) -> ! {
         if self.is_empty() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
 
         let client = client.with_deadline(OFFER_LIMIT);

@@ -68,7 +68,7 @@ pub(crate) fn verify(
     name: &str,
     now_s: u64,
 ) -> Result<Validity, String> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = program::tls::provider();
     let chain = certificates("cert_path", chain)?;
 
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {

@@ -343,7 +343,7 @@ impl Copy {
     /// Saves the record, marks a copy in place, and waits until a write would change a file's stamp.
     fn finish_update(&self, record: &Record) -> io::Result<()> {
         if !record.is_saved {
-            let encoded = postcard::to_stdvec(record).map_err(io::Error::other)?;
+            let encoded = postcard::to_vec(record).map_err(io::Error::other)?;
             fs::write(self.folder.join("record"), encoded)?;
         }
         if self.facts.placement == Placement::InPlace {

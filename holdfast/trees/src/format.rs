@@ -148,7 +148,7 @@ pub(crate) fn cut(entries: &[Entry], chosen: impl Fn(&Entry) -> bool) -> Vec<Vec
 
 /// Appends an item to the content of a piece.
 pub(crate) fn append(content: &mut Vec<u8>, item: &Item<'_>) {
-    postcard::to_io(item, content).expect("a vector takes every write");
+    postcard::to_extend(item, content).expect("a vector takes every write");
 }
 
 /// Decodes the items of a piece. Fails if a path is unsafe, or if a part of a file ends beyond the file's size.

@@ -58,7 +58,7 @@ impl HashMemory {
             delete_expired(folder)?;
         }
 
-        let mut bytes = postcard::to_stdvec(ids).map_err(io::Error::other)?;
+        let mut bytes = postcard::to_vec(ids).map_err(io::Error::other)?;
         bytes.extend(xxh3_128(&bytes).to_le_bytes());
 
         let mut draft = tempfile::NamedTempFile::new_in(folder)?;

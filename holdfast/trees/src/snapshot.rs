@@ -23,7 +23,6 @@ use pieces::PieceId;
 use program::units;
 use rustix::fs::{Mode, OFlags};
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -412,7 +411,7 @@ impl RootSnapshot {
 
         let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
         let results = parallel::try_map(&parts_by_piece, threads, |parts| {
-            Ok::<_, Infallible>(hashing.hash_piece(&root.path, &listing.entries, parts, &remembered))
+            Ok::<_, !>(hashing.hash_piece(&root.path, &listing.entries, parts, &remembered))
         });
 
         let mut pieces = Vec::new();
@@ -519,7 +518,7 @@ impl Hashing<'_> {
             let entry = &entries[part.entry];
             description.extend(entry.path.as_os_str().as_bytes());
             // The zero byte marks the end of the path.
-            let _ = postcard::to_io(&(0_u8, entry.kind, entry.stamp, part.bytes.start), &mut description);
+            let _ = postcard::to_extend(&(0_u8, entry.kind, entry.stamp, part.bytes.start), &mut description);
             let (changed_at_seconds, _nanoseconds) = entry.stamp.changed;
             age_seconds = age_seconds.min(self.now_seconds.saturating_sub(changed_at_seconds));
         }

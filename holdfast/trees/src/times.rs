@@ -72,7 +72,7 @@ pub(crate) fn encode(mut table: Vec<Row>) -> Vec<Vec<u8>> {
         previous = time;
     }
 
-    let encoded = postcard::to_stdvec(&table).expect("a vector takes every write");
+    let encoded = postcard::to_vec(&table).expect("a vector takes every write");
     encoded.chunks(PIECE_BYTES as usize).map(<[u8]>::to_vec).collect()
 }
 

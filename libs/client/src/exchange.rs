@@ -135,8 +135,11 @@ impl Client {
     /// program, for example if the client reaches the cluster through an SSH tunnel. So the question carries no token.
     async fn confirm_member(&self, address: &str, cluster_id: &str, limit: Duration) -> Result<(), String> {
         let url = format!("{}://{address}/api/health/live", crate::http::scheme(self.secure));
-        let question =
-            self.http.get(url).header(api::CLUSTER, cluster_id).timeout(limit.min(CONFIRMATION_LIMIT));
+        let question = self
+            .http
+            .get(url)
+            .header(api::CLUSTER, cluster_id.as_bytes())
+            .timeout(limit.min(CONFIRMATION_LIMIT));
         let answer = question.send().await.map_err(|error| error_chain(&error.without_url()))?;
         let confirms = answer.headers().get(api::CLUSTER).is_some_and(|value| value == "member");
         // Reading the body lets the real request reuse this connection.
@@ -164,7 +167,7 @@ impl Client {
             ("tracestate", self.traceparent.as_ref().and(self.tracestate.as_deref())),
         ] {
             if let Some(value) = value {
-                builder = builder.header(name, value);
+                builder = builder.header(name, value.as_bytes());
             }
         }
         builder

@@ -81,8 +81,7 @@ pub enum AccessError {
 
 /// Installs the crypto provider of all programs; the second call does nothing.
 pub fn install_crypto() {
-    // This fails only if a provider is already installed, which is fine.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    program::tls::provider();
 }
 
 /// Like [`builder`], but every request carries the header [`api::BY_PROGRAM`]. That header tells the server that the
@@ -389,10 +388,9 @@ impl Access {
 
     /// Begins a TLS config that trusts this program's authorities. The caller adds a client certificate, or none.
     pub fn tls_trust(&self) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, AccessError> {
-        install_crypto();
         Ok(match &self.ca {
-            Some(ca) => ClientConfig::builder().dangerous().with_custom_certificate_verifier(ca.clone()),
-            None => ClientConfig::builder().with_root_certificates(system_roots()?),
+            Some(ca) => program::tls::client().dangerous().with_custom_certificate_verifier(ca.clone()),
+            None => program::tls::client().with_root_certificates(system_roots()?),
         })
     }
 
@@ -583,7 +581,7 @@ fn read_ca_with(
     }
 
     roots.add_parsable_certificates(others);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = program::tls::provider();
     let built = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
     built.map_err(|e| invalid(e.to_string()))
 }

@@ -30,7 +30,8 @@ pub async fn confirm(
     cluster_id: &str,
     limit: std::time::Duration,
 ) -> Result<(), Unconfirmed> {
-    let question = http.get(format!("{base_url}/api/health/live")).header(api::CLUSTER, cluster_id);
+    let question =
+        http.get(format!("{base_url}/api/health/live")).header(api::CLUSTER, cluster_id.as_bytes());
     let answer = question.timeout(limit).send().await.map_err(Unconfirmed::Silent)?;
 
     // A node answers in the same header: `member` if it is in this cluster, or `none` if it is in no cluster.

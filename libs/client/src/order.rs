@@ -109,7 +109,7 @@ async fn send_once(
 
     let mut request = RequestBuilder::from_parts(http.clone(), request);
     if let Some(order) = order {
-        request = request.header(HEADER, order.to_string());
+        request = request.header(HEADER, order.to_string().into_bytes());
     }
     request.timeout(time_left()).send().await
 }

@@ -56,8 +56,11 @@ impl Proxies {
     pub(crate) fn hint(&self, url: &str) -> String {
         let url_of =
             |proxy: &Option<Variable>| proxy.as_ref().map(|(_, url)| url.clone()).unwrap_or_default();
-        let proxies =
-            Matcher::builder().http(url_of(&self.http)).https(url_of(&self.https)).no(&self.direct).build();
+        let proxies = Matcher::builder()
+            .http(url_of(&self.http))
+            .https(url_of(&self.https))
+            .no(&self.direct)
+            .build_lossy();
         let Ok(url) = url.parse::<http::Uri>() else { return String::new() };
         let variable = if url.scheme_str() == Some("https") { &self.https } else { &self.http };
         let (Some(used_proxy), Some((variable_name, _))) = (proxies.intercept(&url), variable) else {

@@ -29,7 +29,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use program::condition::Reason;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
@@ -259,9 +258,9 @@ pub struct CertifiedPeer;
 pub struct RemoteAddress(pub IpAddr);
 
 impl<S: Sync> FromRequestParts<S> for RemoteAddress {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, !> {
         // It is missing only if there is no socket, as in router tests.
         Ok(parts.extensions.get().copied().unwrap_or(RemoteAddress(Ipv4Addr::UNSPECIFIED.into())))
     }
@@ -460,7 +459,7 @@ async fn serve_http<S>(
                 // would make this task read the next request.
                 wake_current_task().await;
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
 

@@ -126,7 +126,7 @@ mod tests {
     fn served(path: &str, headers: &[(&str, &str)]) -> bool {
         let mut request = Request::get(path);
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         let is_own = |name: &str| ["node1.example.com", "localhost"].contains(&name.to_lowercase().as_str());
         check_source(&request.body(()).unwrap(), is_own).is_ok()

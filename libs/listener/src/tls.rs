@@ -115,8 +115,6 @@ fn stamps(cert: &Path, key: &Path) -> Stamps {
 
 /// Reads the certificate chain and the private key from their PEM files, and checks that they belong together.
 fn read(cert: &Path, key: &Path) -> Result<Material, TlsError> {
-    // This fails only if a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let file_error = |config_key: &'static str, path: &Path, why: String| TlsError {
         config_key,
         path: path.to_owned(),
@@ -156,7 +154,7 @@ fn read(cert: &Path, key: &Path) -> Result<Material, TlsError> {
     let private = PrivateKeyDer::from_pem_slice(&pem)
         .map_err(|_| key_error(program::pem::explain(&pem, PemContent::PrivateKey)))?;
 
-    let mut config = ServerConfig::builder()
+    let mut config = program::tls::server()
         .with_no_client_auth()
         .with_single_cert(chain, private)
         .map_err(|e| key_error(format!("does not go with the certificate {}: {e}", cert.display())))?;

@@ -49,7 +49,7 @@ fn read_pair(certificate_path: &Path, key_path: &Path) -> Result<CertifiedKey, S
     })?;
     let key = read_pem(key_path, PemContent::PrivateKey, |pem| PrivateKeyDer::from_pem_slice(pem).ok())?;
 
-    CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).map_err(|error| {
+    CertifiedKey::from_der(chain, key, &program::tls::provider()).map_err(|error| {
         format!("{} is no usable key for {}: {error}", key_path.display(), certificate_path.display())
     })
 }

@@ -11,6 +11,7 @@ pub mod condition;
 pub mod config;
 pub mod descriptors;
 pub mod duckdb_errors;
+pub mod duckdb_settings;
 pub mod durable;
 pub mod fatal_error;
 pub mod headline;
@@ -31,12 +32,15 @@ pub mod shell;
 pub mod stop_mark;
 pub mod systemd;
 pub mod text;
+pub mod tls;
 pub mod units;
 mod url;
 
 pub use shell::shell_word;
 pub use url::{percent_decode, percent_encode};
 
+use std::io::Write;
+use std::process::ExitCode;
 use std::time::Duration;
 
 /// How long the report of a panic may hold up the end of the process.
@@ -60,6 +64,28 @@ pub fn begin() {
         report(panic);
         std::process::abort();
     }));
+}
+
+/// Ends a process that has DuckDB in it, without running the handlers that `exit` would run.
+///
+/// Those destroy DuckDB's global objects. A thread that is still in a query would then crash the process, and a stop
+/// would count as a crash.
+pub fn end(code: ExitCode) -> ExitCode {
+    // An instrumented build writes its profile from such a handler.
+    if std::env::var_os("LLVM_PROFILE_FILE").is_some() {
+        return code;
+    }
+
+    log::flush();
+    let _ = std::io::stdout().flush();
+
+    // `ExitCode` does not reveal its number.
+    let number = (0..=u8::MAX).find(|number| ExitCode::from(*number) == code).unwrap_or(1);
+    // SAFETY: `_exit` has no preconditions.
+    #[allow(unsafe_code)]
+    unsafe {
+        libc::_exit(number.into())
+    }
 }
 
 /// Whether this process ignores SIGHUP, as it does under `nohup`. Such a process must keep ignoring the signal.

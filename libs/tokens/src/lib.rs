@@ -167,14 +167,15 @@ pub fn key_id(secret_or_der: &[u8]) -> String {
 
 /// Signs and reads tokens.
 pub struct Tokens {
-    signing_key: EncodingKey,
+    /// `None` if the secret is empty.
+    signing_key: Option<EncodingKey>,
     /// The keys that verify tokens: that of the signing secret, and those added by [`Tokens::accepting`].
     accepted_keys: Vec<DecodingKey>,
     rules: Validation,
 }
 
 impl Tokens {
-    /// Signs and verifies with `secret`.
+    /// Signs and verifies with `secret`. An empty secret signs nothing and verifies nothing.
     pub fn new(secret: &[u8]) -> Tokens {
         hs256::install();
         let mut rules = Validation::new(Algorithm::HS256);
@@ -183,16 +184,13 @@ impl Tokens {
         rules.set_issuer(&[ISSUER]);
         rules.set_required_spec_claims(&["exp", "iss", "sub"]);
         rules.validate_aud = false;
-        Tokens {
-            signing_key: EncodingKey::from_secret(secret),
-            accepted_keys: vec![DecodingKey::from_secret(secret)],
-            rules,
-        }
+        let signing_key = EncodingKey::from_secret(secret).ok();
+        Tokens { signing_key, accepted_keys: Vec::new(), rules }.accepting(secret)
     }
 
     /// Also accepts the tokens that `secret` has signed.
     pub fn accepting(mut self, secret: &[u8]) -> Tokens {
-        self.accepted_keys.push(DecodingKey::from_secret(secret));
+        self.accepted_keys.extend(DecodingKey::from_secret(secret).ok());
         self
     }
 
@@ -219,7 +217,9 @@ impl Tokens {
     }
 
     fn sign(&self, claims: &Claims) -> Result<(String, u64), TokenError> {
-        let text = jsonwebtoken::encode(&Header::new(Algorithm::HS256), claims, &self.signing_key)
+        let no_key = || TokenError::Malformed("the secret to sign it with is empty".into());
+        let key = self.signing_key.as_ref().ok_or_else(no_key)?;
+        let text = jsonwebtoken::encode(&Header::new(Algorithm::HS256), claims, key)
             .map_err(|e| TokenError::Malformed(e.to_string()))?;
         Ok((text, claims.exp))
     }
@@ -354,7 +354,7 @@ mod tests {
             jti: "1".into(),
             login: None,
         };
-        let key = EncodingKey::from_secret(SECRET);
+        let key = EncodingKey::from_secret(SECRET).unwrap();
         // {"alg":"HS512","typ":"JWT"}
         let message = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key).unwrap();
         let parts: Vec<&str> = message.split('.').collect();
@@ -378,5 +378,16 @@ mod tests {
             assert!(matches!(tokens.read(text), Err(TokenError::Malformed(_))), "{text}");
         }
         assert!(tokens.read(&issue(&caller(Role::Node, None), now_s())).is_err());
+    }
+
+    #[test]
+    fn an_empty_secret_signs_nothing_and_verifies_nothing() {
+        let admin = caller(Role::Admin, None);
+        let life = Duration::from_secs(100);
+        let (token, _) = Tokens::new(SECRET).issue(&admin, life, now_s(), "1".into()).unwrap();
+        let empty = Tokens::new(b"");
+
+        assert!(empty.issue(&admin, life, now_s(), "2".into()).is_err());
+        assert_eq!(empty.read(&token), Err(TokenError::Signature));
     }
 }

@@ -317,8 +317,34 @@ pub struct History {
     query_permits: Arc<Semaphore>,
     /// The Prometheus-compatible server, if one is configured.
     server: Option<Arc<prometheus::Server>>,
-    /// The writer thread; none once history is closed.
-    thread: Arc<Mutex<Option<JoinHandle<()>>>>,
+    thread: Arc<WriterThread>,
+}
+
+/// The writer's thread. It ends with the last handle at the latest, so that it is not left running in DuckDB.
+struct WriterThread {
+    queue: SyncSender<WriterMessage>,
+    /// `None` once history is closed.
+    handle: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl WriterThread {
+    /// Lets the writer finish the queued rounds, and waits for it.
+    fn end(&self) {
+        let Some(handle) = self.handle.lock().take() else { return };
+        // `send` waits if the queue is full. That wait ends, because the writer keeps emptying the queue.
+        if self.queue.send(WriterMessage::Close).is_err() {
+            program::passing!(error, "history's thread is gone");
+        }
+        if handle.join().is_err() {
+            program::passing!(error, "history's thread failed");
+        }
+    }
+}
+
+impl Drop for WriterThread {
+    fn drop(&mut self) {
+        self.end();
+    }
 }
 
 impl std::fmt::Debug for History {
@@ -358,12 +384,13 @@ impl History {
             // This error needs a path. If history has no file, the word "thread" stands in for one.
             HistoryError::File { path: path.unwrap_or(Path::new("thread")).to_owned(), source }
         })?;
+        let thread = Arc::new(WriterThread { queue: to_writer.clone(), handle: Mutex::new(Some(thread)) });
         Ok(History {
             shared,
             to_writer,
             query_permits: Arc::new(Semaphore::new(MAX_QUERIES)),
             server: None,
-            thread: Arc::new(Mutex::new(Some(thread))),
+            thread,
         })
     }
 
@@ -575,14 +602,7 @@ impl History {
 
     /// Writes the queued rounds and closes the file. Blocks until that is done.
     pub fn close(&self) {
-        let Some(thread) = self.thread.lock().take() else { return };
-        // `send` waits if the queue is full. That wait ends, because the writer keeps emptying the queue.
-        if self.to_writer.send(WriterMessage::Close).is_err() {
-            program::passing!(error, "history's thread is gone");
-        }
-        if thread.join().is_err() {
-            program::passing!(error, "history's thread failed");
-        }
+        self.thread.end();
         *self.shared.reader.lock() = None;
     }
 }

@@ -172,8 +172,10 @@ fn why_foreign(connection: &Connection) -> duckdb::Result<Option<String>> {
 }
 
 pub(super) fn config(memory_limit_mb: u64) -> Result<Config, HistoryError> {
-    Config::default()
-        .enable_autoload_extension(false)
+    program::duckdb_settings::COMMON
+        .into_iter()
+        .try_fold(Config::default(), |c, (key, value)| c.with(key, value))
+        .and_then(|c| c.enable_autoload_extension(false))
         .and_then(|c| c.max_memory(&format!("{memory_limit_mb}MiB")))
         .and_then(|c| c.threads(1))
         .and_then(|c| c.with("checkpoint_threshold", CHECKPOINT_THRESHOLD))

@@ -176,6 +176,17 @@ async fn events_and_findings_are_kept_with_their_ends() {
 }
 
 #[tokio::test]
+async fn a_new_file_has_the_format_that_every_release_opens() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("history.duckdb");
+    History::open(Some(&path), &Settings::default()).unwrap().close();
+
+    // The header has a checksum, `DUCK`, and then the number of the format.
+    let header = std::fs::read(&path).unwrap();
+    assert_eq!(header[12..20], 64_u64.to_le_bytes());
+}
+
+#[tokio::test]
 async fn a_file_goes_on_where_it_ended() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("history.duckdb");

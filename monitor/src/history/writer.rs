@@ -340,9 +340,8 @@ impl Writer {
     /// Makes aggregation continue from `at_ms`, after the clock was set back. Rows with later times are kept, because
     /// nobody knows whether the clock was wrong before the change or is wrong after it.
     fn rewind_tiers(&mut self, at_ms: i64) -> Result<(), HistoryError> {
-        for tier in 1..tier::COUNT {
+        for (tier, range) in self.open.tier_ranges.iter_mut().enumerate().skip(1) {
             let bucket_ms = tier::complete_to(tier, at_ms);
-            let range = &mut self.open.tier_ranges[tier];
             range.from_ms = range.from_ms.min(bucket_ms);
             range.to_ms = range.to_ms.min(bucket_ms);
         }

@@ -102,7 +102,7 @@ async fn submit_batches(request: Request, left: Arc<AtomicU64>) -> (u64, Option<
     let Ok(mut connection) = Connection::open(&request.address).await else {
         return (done, Some(format!("{} can't be reached", request.address)));
     };
-    while left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1)).is_ok() {
+    while left.try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1)).is_ok() {
         match connection.ask(&request).await {
             Ok(201) => done += BATCH_TASKS,
             outcome => {

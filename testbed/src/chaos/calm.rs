@@ -129,7 +129,7 @@ pub async fn rolling_restart(cluster: &ObservedCluster) -> Result<u64, Error> {
 }
 
 /// Looks at findings and alerts, for ever.
-async fn watch(cluster: &ObservedCluster, outcome: &RefCell<Outcome>) -> std::convert::Infallible {
+async fn watch(cluster: &ObservedCluster, outcome: &RefCell<Outcome>) -> ! {
     loop {
         let (found, firing) = (cluster.anomalies().await, cluster.prometheus.alerts().await);
         note_look(&mut outcome.borrow_mut(), found, firing);

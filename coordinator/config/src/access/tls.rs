@@ -27,7 +27,6 @@ use program::condition::Reason;
 use program::pem::{self, PemContent};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::pki_types::{ServerName, UnixTime};
@@ -333,7 +332,7 @@ impl Trust {
         let roots = Arc::new(roots);
 
         // A caller may still connect without a certificate, because clients authenticate with tokens.
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), crypto_provider())
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), program::tls::provider())
             .allow_unauthenticated()
             .build()
             .map_err(|e| file_error("ca_path", path, e.to_string()))?;
@@ -355,8 +354,8 @@ fn server_config(
     private_key: PrivateKeyDer<'static>,
     caller_verifier: Option<Arc<dyn ClientCertVerifier>>,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
-    let builder =
-        ServerConfig::builder_with_provider(crypto_provider()).with_safe_default_protocol_versions()?;
+    let builder = ServerConfig::builder_with_provider(program::tls::provider())
+        .with_safe_default_protocol_versions()?;
     let builder = match caller_verifier {
         Some(verifier) => builder.with_client_cert_verifier(verifier),
         None => builder.with_no_client_auth(),
@@ -372,16 +371,12 @@ fn client_config(
     private_key: PrivateKeyDer<'static>,
     roots: Arc<RootCertStore>,
 ) -> Result<Arc<ClientConfig>, rustls::Error> {
-    let mut config = ClientConfig::builder_with_provider(crypto_provider())
+    let mut config = ClientConfig::builder_with_provider(program::tls::provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, private_key)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config))
-}
-
-fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// A CA certificate from `ca_path`.
@@ -448,7 +443,8 @@ fn first_ca_to_expire(chain: &[CertificateDer<'static>], cas: &[ParsedCa]) -> Op
 fn is_issuer_of(ca: &CertificateDer<'static>, chain: &[CertificateDer<'static>]) -> bool {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates([ca.clone()]);
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crypto_provider()).build();
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(Arc::new(roots), program::tls::provider()).build();
     verifier
         .is_ok_and(|verifier| verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).is_ok())
 }
@@ -469,7 +465,7 @@ fn verify_as_peer(chain: &[CertificateDer<'static>], host: &str, trust: &Trust) 
 
     let name = ServerName::try_from(host).map_err(|e| rustls::Error::General(e.to_string()))?;
     let server_verifier =
-        WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), crypto_provider())
+        WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), program::tls::provider())
             .build()
             .map_err(|e| rustls::Error::General(e.to_string()))?;
     server_verifier.verify_server_cert(&chain[0], &chain[1..], &name, &[], UnixTime::now())?;

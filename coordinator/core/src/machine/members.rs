@@ -112,7 +112,7 @@ impl MemberChange {
 
         let mut context = vec![CONTEXT_VERSION];
         // Serialising plain structs into memory has no failure.
-        context.extend(postcard::to_stdvec(&(self.wall_ms, &self.records)).unwrap_or_default());
+        context.extend(postcard::to_vec(&(self.wall_ms, &self.records)).unwrap_or_default());
         change.context = context.into();
         change
     }

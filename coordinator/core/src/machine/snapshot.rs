@@ -172,9 +172,8 @@ impl SnapshotEncoder {
 
     /// Appends a record to the current block, and finishes the block if it is full.
     fn put(&mut self, item: &ItemRef) {
-        let block = std::mem::take(&mut self.block);
         // Serialising plain structs into memory has no failure.
-        self.block = postcard::to_extend(item, block).unwrap_or_default();
+        let _ = postcard::to_extend(item, &mut self.block);
         if self.block.len() >= BLOCK_BYTES {
             self.finish_block();
         }

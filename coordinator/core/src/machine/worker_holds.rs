@@ -149,7 +149,7 @@ impl Holds {
         if self.is_unused() {
             return 0;
         }
-        let bytes = postcard::to_stdvec(self).unwrap_or_default();
+        let bytes = postcard::to_vec(self).unwrap_or_default();
         Canon::new(11).u128(xxhash_rust::xxh3::xxh3_128(&bytes)).hash()
     }
 

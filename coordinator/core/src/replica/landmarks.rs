@@ -111,7 +111,7 @@ impl<O: OlderEntries> Replica<O> {
         }
 
         let newest = &marks[marks.len().saturating_sub(MAX_LANDMARKS)..];
-        snapshot.unknown_fields.add_length_delimited(FIELD, postcard::to_stdvec(newest).unwrap_or_default());
+        snapshot.unknown_fields.add_length_delimited(FIELD, postcard::to_vec(newest).unwrap_or_default());
     }
 
     /// Finds the last index up to `high` with the term of `first`, by binary search. The answer is usually `high`, so

@@ -60,7 +60,7 @@ fn members_header(app: &App) -> Option<HeaderValue> {
     if addresses.is_empty() || app.node.fenced().is_some() {
         return None;
     }
-    HeaderValue::from_str(&format!("{cluster_id} {}", addresses.join(" "))).ok()
+    HeaderValue::from_bytes(format!("{cluster_id} {}", addresses.join(" ")).as_bytes()).ok()
 }
 
 /// For a node that knows no leader: returns a refusal if at least half of the voters have been silent for a while.

@@ -471,7 +471,8 @@ async fn send(app: &App, buffered: &BufferedRequest, leader: &str) -> ApiResult<
         }
     }
 
-    let own_name = HeaderValue::from_str(app.node.node_id()).unwrap_or(HeaderValue::from_static("?"));
+    let own_name =
+        HeaderValue::from_bytes(app.node.node_id().as_bytes()).unwrap_or(HeaderValue::from_static("?"));
     if let Some(id) = request_id::current() {
         outgoing = outgoing.header(request_id::REQUEST_ID, id.as_ref());
     }

@@ -24,7 +24,6 @@ use coordinator_node::events::{Events, ListenerSlot, MAX_LISTENERS, Read, Since}
 use futures_util::{Stream, StreamExt};
 use serde::Deserialize;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -159,7 +158,7 @@ struct Listener {
     _slot: ListenerSlot,
 }
 
-fn stream(events: Events, since: Since, slot: ListenerSlot) -> impl Stream<Item = Result<Event, Infallible>> {
+fn stream(events: Events, since: Since, slot: ListenerSlot) -> impl Stream<Item = Result<Event, !>> {
     let wake = events.subscribe();
     // Send the reconnection delay at once. It also shows the client that it is connected, even if no event follows.
     let unsent = VecDeque::from([Event::default().retry(RECONNECT_DELAY)]);

@@ -87,9 +87,10 @@ async fn send_upgrade_request(
 ) -> std::io::Result<Response<Incoming>> {
     let mut request = Request::builder()
         .uri(greeting.path)
-        .header(header::HOST, greeting.address)
+        .header(header::HOST, greeting.address.as_bytes())
         .header(BY_PROGRAM, "1")
-        .header(HANDSHAKE, greeting.handshake)
+        // As bytes, because a node's id need not be ASCII.
+        .header(HANDSHAKE, greeting.handshake.as_bytes())
         .header(header::CONNECTION, "upgrade")
         .header(header::UPGRADE, greeting.protocol);
     if let Some(proof) = proof {

@@ -64,7 +64,7 @@ fn frames_are_unchanged() {
     assert_eq!(unpack(payload.into(), sender_id).unwrap(), [message.clone(), message]);
 
     let peer_clock_us: i64 = -2;
-    let echo = postcard::to_stdvec(&(PULSE_SENT_NS, peer_clock_us)).unwrap();
+    let echo = postcard::to_vec(&(PULSE_SENT_NS, peer_clock_us)).unwrap();
     let golden_echo = bytes(concat!(
         "00000004 03", // the frame's length and kind
         "ac02",        // PULSE_SENT_NS
@@ -97,7 +97,7 @@ fn a_pulse_is_unchanged() {
         "release": {"request": {"member": 12, "boot": 13, "tick": 14},
             "examined": {"member": 15, "boot": 16, "tick": 17}, "granted": true}});
     let sent: (u64, Pulse) = (PULSE_SENT_NS, serde_json::from_value(pulse).unwrap());
-    assert_eq!(frame(KIND_PULSE, &postcard::to_stdvec(&sent).unwrap()), golden);
+    assert_eq!(frame(KIND_PULSE, &postcard::to_vec(&sent).unwrap()), golden);
     assert_eq!(postcard::from_bytes(&golden[FRAME_HEADER_BYTES..]), Ok(sent));
 }
 

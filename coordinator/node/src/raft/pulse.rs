@@ -6,6 +6,7 @@
 use coordinator_core::machine::Checkpoint;
 use coordinator_core::members::admission::Synced;
 use coordinator_core::replica::{OlderEntries, Release, Replica, VoterSets};
+use postcard::{DeserializerError, SerializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize};
 
 /// A node's status, sent to every peer ten times a second.
@@ -94,12 +95,12 @@ impl Pulse {
     }
 
     /// Encodes the payload of a pulse frame. `sent` is the sender's timestamp, which the peer returns in its echo.
-    pub(super) fn encode(&self, sent: u64) -> postcard::Result<Vec<u8>> {
-        postcard::to_stdvec(&(sent, self, self.condition, self.synced, self.requires_token))
+    pub(super) fn encode(&self, sent: u64) -> Result<Vec<u8>, SerializerError<!, !>> {
+        postcard::to_vec(&(sent, self, self.condition, self.synced, self.requires_token))
     }
 
     /// Decodes a pulse frame into the sender's timestamp and its pulse. An older sender omits the last fields.
-    pub(super) fn decode(payload: &[u8]) -> postcard::Result<(u64, Pulse)> {
+    pub(super) fn decode(payload: &[u8]) -> Result<(u64, Pulse), DeserializerError<UnexpectedEnd, !>> {
         let ((sent, mut pulse), mut rest) = postcard::take_from_bytes::<(u64, Pulse)>(payload)?;
         if !rest.is_empty() {
             (pulse.condition, rest) = postcard::take_from_bytes(rest)?;
@@ -123,16 +124,16 @@ mod tests {
         let without = Pulse { term: 3, ..Pulse::default() };
         let with =
             Pulse { condition: Condition { diverged: true, ..Condition::default() }, ..without.clone() };
-        let released = postcard::to_stdvec(&(7_u64, &with, with.condition)).unwrap();
+        let released = postcard::to_vec(&(7_u64, &with, with.condition)).unwrap();
         assert_eq!(Pulse::decode(&released), Ok((7, with.clone())));
         let with = Pulse { synced: Synced { term: 3, index: 9 }, ..with };
-        let released = postcard::to_stdvec(&(7_u64, &with, with.condition, with.synced)).unwrap();
+        let released = postcard::to_vec(&(7_u64, &with, with.condition, with.synced)).unwrap();
         assert_eq!(Pulse::decode(&released), Ok((7, with.clone())));
         let with = Pulse { requires_token: Some(false), ..with };
         let payload = with.encode(7).unwrap();
         assert!(payload.starts_with(&released));
         assert_eq!(Pulse::decode(&payload), Ok((7, with)));
         assert_eq!(postcard::from_bytes(&payload), Ok((7_u64, without.clone())));
-        assert_eq!(Pulse::decode(&postcard::to_stdvec(&(7_u64, &without)).unwrap()), Ok((7, without)));
+        assert_eq!(Pulse::decode(&postcard::to_vec(&(7_u64, &without)).unwrap()), Ok((7, without)));
     }
 }

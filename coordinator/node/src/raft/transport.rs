@@ -467,7 +467,7 @@ impl Transport {
         let headers = response.headers_mut();
         headers.insert(header::CONNECTION, header::HeaderValue::from_static("upgrade"));
         headers.insert(header::UPGRADE, header::HeaderValue::from_static(PROTOCOL));
-        if let Ok(value) = header::HeaderValue::from_str(&self.handshake()) {
+        if let Ok(value) = header::HeaderValue::from_bytes(self.handshake().as_bytes()) {
             headers.insert(HANDSHAKE, value);
         }
         response
@@ -541,7 +541,7 @@ impl Transport {
                     peer.state.lock().damaged = pulse.release.request.is_some();
                     peer.state.lock().cannot_persist = pulse.trouble != Trouble::default();
                     self.inbox.send(Input::Pulse(raft_id, pulse));
-                    let echo = postcard::to_stdvec(&(sent, now_us())).map_err(invalid)?;
+                    let echo = postcard::to_vec(&(sent, now_us())).map_err(invalid)?;
                     writer.write_all(&frame(KIND_ECHO, &echo)).await?;
                 }
                 KIND_GOODBYE => {

@@ -23,7 +23,6 @@ use coordinator_core::machine::SETTINGS;
 use coordinator_node::Node;
 use program::changes::{FILE, Item, Journal, Moment, Reading, RecentChanges, files};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -45,7 +44,7 @@ pub type ReadHolds = Box<dyn Fn() -> Holds + Send>;
 /// Keeps `recent` current until it is aborted.
 pub async fn run(node: Node, live: Live, holds: ReadHolds, recent: RecentChanges) {
     // Nothing is ever sent. Aborting this future drops the sender, which tells the thread to stop.
-    let (_running, stopped) = mpsc::channel::<Infallible>();
+    let (_running, stopped) = mpsc::channel::<!>();
     let mut cluster = ClusterWatch { node, holds, runtime: Handle::current(), state: Following::No };
 
     let watch = move || {

@@ -41,3 +41,12 @@ fn the_tables_are_as_ever() {
     let kept = std::fs::read_to_string(&golden).unwrap_or_default();
     assert_eq!(found, kept, "the tables are not those of {file}: raise SCHEMA_VERSION and keep the old file");
 }
+
+/// Nodes compare digests of their histories that are made with this function, also while they run different releases.
+#[test]
+fn duckdb_hashes_as_it_does_in_every_release() {
+    let sql =
+        "SELECT hash(sum(hash(n::UBIGINT, n::UINTEGER, 'task-' || n, n = 2))) FROM range(100) numbers(n)";
+    let connection = duckdb::Connection::open_in_memory().unwrap();
+    assert_eq!(connection.query_row(sql, [], |row| row.get(0)), Ok(11_020_931_205_452_028_730_u64));
+}

@@ -23,7 +23,7 @@ impl Drop for Killed {
 fn write_for_ever(path: &Path) {
     let (store, index) = open(path);
     let mut history = History::default();
-    for index in index + 1.. {
+    for index in index + 1..=u64::MAX {
         let mut effects = Vec::new();
         for n in 0..TASKS_PER_ENTRY {
             history.submit(&format!("t{index}-{n}"), "command");

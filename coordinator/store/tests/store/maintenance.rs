@@ -235,6 +235,21 @@ fn a_compaction_shrinks_the_file_where_it_is_and_keeps_its_rows() {
 }
 
 #[test]
+fn new_and_compacted_files_have_the_format_that_every_release_opens() {
+    // The header has a checksum, `DUCK`, and then the number of the format.
+    let format_of =
+        |path: &Path| u64::from_le_bytes(std::fs::read(path).unwrap()[12..20].try_into().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("db.duckdb");
+
+    let store = mostly_deleted(&path);
+    assert_eq!(format_of(&path), 64);
+
+    assert!(store.compact(0, LIMIT, drop).unwrap() > 0);
+    assert_eq!(format_of(&path), 64);
+}
+
+#[test]
 fn a_compaction_gives_way_to_rows_that_wait() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("db.duckdb");

@@ -94,7 +94,7 @@ impl Places {
 
         let proposer = u64::from_le_bytes(proposer.try_into().ok()?);
         let mut list: Vec<(u16, Context)> = Vec::with_capacity(rest.len() / PLACE_BYTES);
-        for place in rest.chunks_exact(PLACE_BYTES) {
+        for place in rest.as_chunks::<PLACE_BYTES>().0 {
             let position = u16::from_le_bytes(place[..2].try_into().ok()?);
             let trace = TraceId::from_bytes(place[2..18].try_into().ok()?);
             let span = SpanId::from_bytes(place[18..].try_into().ok()?);

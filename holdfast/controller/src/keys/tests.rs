@@ -124,7 +124,7 @@ impl Namespace {
         roots.add_parsable_certificates(
             CertificateDer::pem_slice_iter(self.file(client, "ca.crt").as_bytes()).flatten(),
         );
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = program::tls::provider();
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
 

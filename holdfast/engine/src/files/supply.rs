@@ -21,7 +21,6 @@ use pieces::PieceId;
 use program::units::{self, Span};
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -161,7 +160,7 @@ impl<'a> Supply<'a> {
     }
 
     /// Keeps the nodes supplied with whichever tree is offered. Poll it together with the code that waits for the tree.
-    pub async fn run(&self) -> Infallible {
+    pub async fn run(&self) -> ! {
         loop {
             let offered = self.offered.borrow().clone();
             // When another tree is offered, the work on this one is dropped, and the loop starts over.
@@ -174,9 +173,9 @@ impl<'a> Supply<'a> {
     }
 
     /// Sends the missing pieces of one tree whenever a check is due or a worker wants the tree.
-    async fn keep_supplied(&self, offered: Option<Arc<Snapshot>>) -> Infallible {
+    async fn keep_supplied(&self, offered: Option<Arc<Snapshot>>) -> ! {
         // Without a tree there is nothing to do, until `run` drops this future.
-        let Some(snapshot) = offered else { return std::future::pending().await };
+        let Some(snapshot) = offered else { std::future::pending::<!>().await };
         let offered_at = Instant::now();
         let mut checked_at: Option<Instant> = None;
         let mut check_interval = CHECK_INTERVAL;

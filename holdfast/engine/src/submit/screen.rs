@@ -6,7 +6,6 @@ use cli_base::print;
 use cli_base::style::{Palette, Tone};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
@@ -138,7 +137,7 @@ impl Screen {
     }
 
     /// Prints the current activity after each long silence, unless there is a bar, which moves by itself.
-    pub async fn break_silence(&self) -> Infallible {
+    pub async fn break_silence(&self) -> ! {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             if self.bar.borrow().is_none() && self.last_line_at.get().elapsed() >= print::SILENCE {

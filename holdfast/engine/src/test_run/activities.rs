@@ -9,7 +9,6 @@ use api::worker::WorkerActivities;
 use cli_base::print;
 use client::Client;
 use program::units::Span;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 /// The batches are described once no test has ended for this long. The pause then doubles, up to [`LONGEST_PAUSE`].
@@ -22,7 +21,7 @@ const MAX_LINES: usize = 8;
 const MAX_LINE_CHARS: usize = 240;
 
 /// Describes the batches of the run with this number whenever no test has ended for a while.
-pub async fn describe_waits(client: &Client, run: u64, screen: &Screen) -> Infallible {
+pub async fn describe_waits(client: &Client, run: u64, screen: &Screen) -> ! {
     loop {
         let counts = screen.counts();
         let progress = async {
@@ -37,7 +36,7 @@ pub async fn describe_waits(client: &Client, run: u64, screen: &Screen) -> Infal
     }
 }
 
-async fn describe_one_wait(client: &Client, run: u64, screen: &Screen) -> Infallible {
+async fn describe_one_wait(client: &Client, run: u64, screen: &Screen) -> ! {
     let client = client.with_deadline(CALL_LIMIT);
     let began = Instant::now();
     let mut pause = FIRST_PAUSE;

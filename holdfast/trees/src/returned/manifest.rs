@@ -2,6 +2,7 @@
 
 use super::{MAX_BATCH_BYTES, MAX_FILE_BYTES, MAX_FILES, MAX_PATH_BYTES, PIECE_BYTES};
 use pieces::PieceId;
+use postcard::SerializerError;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -32,8 +33,10 @@ pub enum ManifestError {
 }
 
 impl Manifest {
-    pub(super) fn encode(&self) -> postcard::Result<Vec<u8>> {
-        postcard::to_extend(self, vec![FORMAT])
+    pub(super) fn encode(&self) -> Result<Vec<u8>, SerializerError<!, !>> {
+        let mut content = vec![FORMAT];
+        postcard::to_extend(self, &mut content)?;
+        Ok(content)
     }
 
     pub fn decode(content: &[u8]) -> Result<Manifest, ManifestError> {

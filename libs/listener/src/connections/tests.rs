@@ -241,17 +241,14 @@ async fn a_client_that_does_not_read_its_answer_gives_its_place_back() {
 
 /// TLS for a server, and a client that trusts it.
 fn tls() -> (Tls, tokio_rustls::TlsConnector) {
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let made = rcgen::generate_simple_self_signed(vec!["node".to_owned()]).unwrap();
     let (cert, key) = (made.cert.der().clone(), made.signing_key.serialize_der());
     let mut roots = rustls::RootCertStore::empty();
     roots.add(cert.clone()).unwrap();
-    let client = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let client = program::tls::client().with_root_certificates(roots).with_no_client_auth();
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key);
-    let server = rustls::ServerConfig::builder()
-        .with_no_client_auth()
-        .with_single_cert(vec![cert], key.into())
-        .unwrap();
+    let server =
+        program::tls::server().with_no_client_auth().with_single_cert(vec![cert], key.into()).unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(server));
     (Arc::new(move || acceptor.clone()), Arc::new(client).into())
 }

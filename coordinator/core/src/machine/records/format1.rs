@@ -9,6 +9,7 @@ use super::{
 };
 use crate::command::format1::WorkerSpecV1;
 use api::task::TaskState;
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 pub(crate) const SNAPSHOT_VERSION: u16 = 2;
 
 /// Reads one record and converts it to the current format. Also returns the bytes after the record.
-pub(crate) fn take_item(bytes: &[u8]) -> postcard::Result<(Item, &[u8])> {
+pub(crate) fn take_item(bytes: &[u8]) -> Result<(Item, &[u8]), DeserializerError<UnexpectedEnd, !>> {
     let (old, rest) = postcard::take_from_bytes(bytes)?;
     let item = match old {
         ItemV1::Head(head) => Item::Head(Box::new(head.into())),
