@@ -26,7 +26,7 @@ pub enum Input {
     Raft(Message),
     Pulse(u64, Pulse),
     Refused(u64),
-    Durable { number: u64, send: Vec<Message> },
+    Durable(u64),
     Applied(u64),
     Installed(u64, u64),
     SnapshotWritten { index: u64, term: u64, conf: ConfState, file: String },

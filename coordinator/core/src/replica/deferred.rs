@@ -16,6 +16,7 @@
 
 use super::{LogWrite, OlderEntries, Replica, Turn};
 use crate::stall::STALL_TIMEOUTS;
+use raft::StateRole;
 use raft::eraftpb::{HardState, Message, MessageType};
 
 /// A commit index that has been deferred for this many ticks is written alone.
@@ -84,6 +85,20 @@ impl<O: OlderEntries> Replica<O> {
         } else if !is_empty {
             // The write only makes its messages wait for the older writes.
             turn.writes.push(write);
+        }
+    }
+
+    /// Whether [`Replica::on_durable`] could let this replica commit or apply something. If not, the caller may put off
+    /// that call until its next turn.
+    pub fn awaits_durable(&self) -> bool {
+        let raft = &self.raw.raft;
+        let durable = raft.raft_log.persisted;
+        match raft.state {
+            StateRole::Leader => {
+                raft.prs().is_singleton() || raft.prs().iter().any(|(_, peer)| peer.matched > durable)
+            }
+            StateRole::Follower => raft.raft_log.committed > durable,
+            StateRole::Candidate | StateRole::PreCandidate => true,
         }
     }
 
@@ -185,6 +200,22 @@ mod tests {
         writes.extend(turn.writes);
         let answers: usize = writes.iter().map(|write| write.then_send.len()).sum();
         assert!(answers >= 2, "{writes:?}");
+    }
+
+    #[test]
+    fn a_follower_awaits_its_disk_only_for_a_committed_entry() {
+        let mut replica = follower();
+        replica.step(append(1, 0, 1));
+        let write = replica.turn().writes.pop().unwrap();
+        assert!(!replica.awaits_durable());
+
+        replica.step(append(2, 1, 0));
+        assert!(replica.turn().apply.is_empty());
+        assert!(replica.awaits_durable());
+
+        replica.on_durable(write.number);
+        assert_eq!(replica.turn().apply.len(), 1);
+        assert!(!replica.awaits_durable());
     }
 
     fn answers_heartbeat(replica: &mut Replica<Disk>, term: u64) -> bool {

@@ -236,6 +236,8 @@ pub struct Replica<O: OlderEntries> {
     durable_term: u64,
     /// A commit index that the disk does not have yet.
     deferred: Option<DeferredCommit>,
+    /// The commit index that this replica last sent to all peers, as their leader.
+    announced_commit: u64,
     /// The number of elections that this replica has started.
     elections: u64,
     /// Ticks since the start.
@@ -324,6 +326,7 @@ impl<O: OlderEntries> Replica<O> {
             expired: Vec::new(),
             unsynced: VecDeque::new(),
             deferred: None,
+            announced_commit: 0,
             elections: 0,
             ticks: 0,
             heard: BTreeMap::new(),
@@ -687,6 +690,8 @@ fn raft_config(config: &ReplicaConfig) -> Config {
         // peer then stores them at that wrong index. Each entry already packs many commands, so batching would gain
         // little.
         batch_append: false,
+        // The caller decides when a commit index is worth a message of its own (`Replica::announce_commit`).
+        skip_bcast_commit: true,
         max_uncommitted_size: config.max_uncommitted_bytes,
         max_committed_size_per_ready: 8 * 1024 * 1024,
         ..Default::default()

@@ -50,6 +50,7 @@ impl<O: OlderEntries> Replica<O> {
             return Err(ProposeRefused::Busy);
         }
         self.last_log_ms = log_ms;
+        self.announced_commit = self.raw.raft.raft_log.committed;
 
         self.give_up_proposals_after(last_index_before);
         self.await_last_entry(tag);
@@ -81,10 +82,20 @@ impl<O: OlderEntries> Replica<O> {
         self.proposals.extend(proposed.map(|entry| (Landmark::of(entry), tag)));
     }
 
-    /// Tells Raft whether another entry follows shortly. If so, a new commit index is sent with that entry instead
-    /// of in separate messages.
-    pub fn piggyback_commit(&mut self, entry_follows: bool) {
-        self.raw.skip_bcast_commit(entry_follows);
+    /// Whether this replica leads, and has committed entries since it last sent an append to its peers. They learn of
+    /// that with the next entry or heartbeat, or by [`Replica::announce_commit`].
+    pub fn has_unannounced_commit(&self) -> bool {
+        let raft = &self.raw.raft;
+        let has_peers = raft.prs().iter().len() > 1;
+        raft.state == StateRole::Leader && has_peers && raft.raft_log.committed > self.announced_commit
+    }
+
+    /// Sends the commit index to every peer, if that is news.
+    pub fn announce_commit(&mut self) {
+        if self.has_unannounced_commit() {
+            self.raw.raft.bcast_append();
+            self.announced_commit = self.raw.raft.raft_log.committed;
+        }
     }
 
     /// Returns the tag that waits for this committed entry. Proposals that the entry rules out are reported as lost
@@ -153,4 +164,66 @@ pub(super) fn last_log_ms(older: &impl OlderEntries, last: u64) -> u64 {
         }
     }
     0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixture::{Disk, Group, settle};
+    use super::*;
+    use raft::eraftpb::Message;
+
+    /// Delivers `messages`, and all that follow from them. No time passes.
+    fn deliver(replicas: &mut [Replica<Disk>], mut messages: Vec<Message>) {
+        while !messages.is_empty() {
+            for message in messages {
+                replicas[message.to as usize - 1].step(message);
+            }
+            messages = replicas.iter_mut().flat_map(settle).collect();
+        }
+    }
+
+    /// Lets the first replica commit one more entry, and returns the commit index of each.
+    fn write(replicas: &mut [Replica<Disk>]) -> Vec<u64> {
+        replicas[0].propose_with(&[], Vec::new(), 0, 0, 1).unwrap();
+        commits_after_exchange(replicas)
+    }
+
+    fn commits_after_exchange(replicas: &mut [Replica<Disk>]) -> Vec<u64> {
+        let sent = settle(&mut replicas[0]);
+        deliver(replicas, sent);
+        replicas.iter().map(|replica| replica.status().commit).collect()
+    }
+
+    #[test]
+    fn a_commit_index_goes_with_the_next_entry_or_is_announced_once() {
+        let replicas = &mut Group::led_by_1().replicas;
+        assert_eq!(write(replicas), [2, 1, 1, 1]);
+        assert_eq!(write(replicas), [3, 2, 2, 2]);
+        assert!(replicas[0].has_unannounced_commit());
+
+        replicas[0].announce_commit();
+        assert_eq!(commits_after_exchange(replicas), [3; 4]);
+
+        replicas[0].announce_commit();
+        assert_eq!(settle(&mut replicas[0]), []);
+    }
+
+    #[test]
+    fn a_leader_awaits_its_own_disk_only_once_a_peer_is_ahead_of_it() {
+        let replicas = &mut Group::led_by_1().replicas;
+        replicas[0].propose_with(&[], Vec::new(), 0, 0, 1).unwrap();
+        let turn = replicas[0].turn();
+        assert!(!replicas[0].awaits_durable());
+
+        let append = turn.send.into_iter().find(|message| message.to == 2).unwrap();
+        replicas[1].step(append);
+        for acknowledgement in settle(&mut replicas[1]) {
+            replicas[0].step(acknowledgement);
+        }
+        assert!(replicas[0].awaits_durable());
+
+        replicas[0].on_durable(turn.writes[0].number);
+        assert_eq!(replicas[0].status().commit, 2);
+        assert!(!replicas[0].awaits_durable());
+    }
 }

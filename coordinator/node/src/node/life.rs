@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Clone)]
 pub(super) struct Member {
     pub(super) inbox: Inbox,
-    pub(super) applier: crossbeam_channel::Sender<Work>,
+    pub(super) applier: std::sync::mpsc::Sender<Work>,
     pub(super) transport: Arc<Transport>,
     pub(super) log: RaftLog,
     /// Cancelling this token closes the connections to the peers.

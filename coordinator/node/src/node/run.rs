@@ -23,9 +23,9 @@ use coordinator_core::replica::{LogWrite, RecoveredLog, Replica, ReplicaConfig};
 use coordinator_core::stall::Stall;
 use coordinator_store::Store;
 use coordinator_telemetry::{Telemetry, raft_lines};
-use crossbeam_channel::Sender;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
 
 /// Bytes of the log's tail kept in memory.
@@ -185,15 +185,17 @@ impl ThreadParts {
         end: &tokio_util::sync::CancellationToken,
     ) -> std::io::Result<()> {
         let shared = &self.node.shared;
+        let transport = self.transport.clone();
         let (writer, writer_thread) = self.log.start_writer(
             self.inbox.clone(),
+            move |messages| transport.send(messages),
             shared.writer.clone(),
             self.telemetry.clone(),
             shared.capacity.clone(),
         )?;
 
         let applied = shared.machine.read().applied_index();
-        let (to_applier, applier_queue) = crossbeam_channel::unbounded();
+        let (to_applier, applier_queue) = mpsc::channel();
         let applier = self.build_applier(snapshot_index, replay_until);
         let driver = self.build_driver(config, replica, inbox_receiver, writer, to_applier.clone());
 

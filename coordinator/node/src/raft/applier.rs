@@ -20,12 +20,12 @@ use coordinator_core::replica::ConfOutcome;
 use coordinator_store::{Rebuild, Store};
 use coordinator_telemetry::slow_writes::CommittedWrite;
 use coordinator_telemetry::{Telemetry, task_log};
-use crossbeam_channel::Receiver;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use program::condition::Reason;
 use raft::eraftpb::{Entry, EntryType};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 

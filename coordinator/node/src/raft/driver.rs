@@ -16,6 +16,7 @@
 
 use crate::error::NodeError;
 use crate::raft::applier::{ToApply, Work};
+use crate::raft::bell::Kinds;
 use crate::raft::handover::Fitness;
 use crate::raft::inbox::{InboxReceiver, Input, OrderConditions, Waiter};
 use crate::raft::limits::RaftLimits;
@@ -33,11 +34,11 @@ use coordinator_telemetry::slow_writes::ProposedWrite;
 use coordinator_telemetry::traces::entry::Places;
 use coordinator_telemetry::traces::in_flight::InFlight;
 use coordinator_telemetry::{ProposalOutcome, ReadOutcome, Telemetry};
-use crossbeam_channel::Sender;
 use raft::eraftpb::{ConfState, Snapshot};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -49,6 +50,9 @@ const MAX_INPUTS_PER_TURN: usize = 4_096;
 const ENTRY_BYTES: usize = 1024 * 1024;
 /// How long requests are collected for the next entry while an earlier entry of this leader is uncommitted.
 const GATHER_TIME: Duration = Duration::from_millis(10);
+/// How long a new commit index waits for an entry that takes it to the followers, before it is sent alone. A client
+/// that writes again at once then costs no follower a second message, turn and answer.
+const COMMIT_RIDE_WAIT: Duration = Duration::from_millis(1);
 /// How long commands are proposed again while the replica is busy, for example with a transfer of leadership.
 const MAX_WAIT_FOR_TRANSFER: Duration = Duration::from_millis(1_000);
 
@@ -129,6 +133,8 @@ pub(super) struct DriverState {
     unproposed: Vec<Proposal>,
     /// Until when requests gather while a proposal is in flight.
     gather_until: Instant,
+    /// When this leader sends its commit index alone. `None` if the followers were sent the newest one.
+    announce_at: Option<Instant>,
     /// The last index that the state machine has applied.
     pub(super) applied: u64,
     /// The last pulse of each peer, by Raft id.
@@ -173,6 +179,7 @@ impl<O: OlderEntries> Driver<O> {
             reads_by_index: BTreeMap::new(),
             unproposed: Vec::new(),
             gather_until: Instant::now(),
+            announce_at: None,
             applied,
             pulses: HashMap::new(),
             sets: self.replica.voter_sets(),
@@ -209,6 +216,7 @@ impl<O: OlderEntries> Driver<O> {
             coordinator_store::failpoint!("turn_before_tick");
             next_tick = self.tick(&mut state, next_tick);
             self.propose(&mut state);
+            self.announce_commit_if_due(&mut state);
 
             // The pulse and the durable index must be current before messages and committed entries leave this thread.
             let mut turn = self.replica.turn();
@@ -250,38 +258,49 @@ impl<O: OlderEntries> Driver<O> {
     /// message, whatever is in it, and each request that wakes this thread costs a context switch. With nothing in
     /// flight, a request is taken at once.
     fn receive(&mut self, state: &mut DriverState, next_tick: Instant) {
-        let now = Instant::now();
-        let until = |deadline: Instant| deadline.saturating_duration_since(now);
-        let was_gathering = state.is_gathering(now);
-        let first = if was_gathering {
-            self.outbox.threads.recv_timeout(until(next_tick.min(state.gather_until))).ok()
-        } else {
-            crossbeam_channel::select! {
-                recv(self.outbox.threads) -> input => input.ok(),
-                recv(self.outbox.clients) -> input => input.ok(),
-                default(until(next_tick)) => None,
-            }
-        };
+        let was_gathering = state.is_gathering(Instant::now());
+        let gathering_ends = was_gathering.then_some(state.gather_until);
+        let deadline = gathering_ends.into_iter().chain(state.announce_at).fold(next_tick, Instant::min);
+
+        // The bell does not know of the requests that earlier turns have left in their queue.
+        if !self.outbox.clients.is_empty() {
+            self.outbox.bell.ring(Kinds::REQUESTS);
+        }
+        self.outbox.bell.wait(self.awaited_inputs(state, was_gathering), deadline);
 
         self.update_damage(state);
-        // If clients are waiting, an entry follows shortly. That entry tells the followers the commit index, so they
-        // need no separate message for it.
-        let entry_follows = matches!(first, Some(Input::Propose(..))) || !self.outbox.clients.is_empty();
-        self.replica.piggyback_commit(entry_follows);
-
-        if let Some(input) = first {
-            self.handle_input(input, state);
-        }
-        for _ in 0..MAX_INPUTS_PER_TURN {
-            let Ok(input) = self.outbox.threads.try_recv() else { break };
-            self.handle_input(input, state);
-        }
+        self.receive_from_threads(state);
 
         // The time for gathering may have run out since this turn began.
         let is_still_gathering = was_gathering && state.is_gathering(Instant::now());
         if !is_still_gathering {
             self.receive_from_clients(state);
         }
+    }
+
+    /// The kinds of inputs that would let the next turn do something new.
+    fn awaited_inputs(&self, state: &DriverState, is_gathering: bool) -> Kinds {
+        let awaits_durable = state.install.is_some() || self.replica.awaits_durable();
+
+        let status = self.replica.status();
+        let is_new_leader = status.role == raft::StateRole::Leader && !status.leader_ready;
+        let awaits_applied =
+            is_new_leader || !state.reads_by_index.is_empty() || !state.unproposed.is_empty();
+
+        Kinds::URGENT
+            .and_if(!is_gathering, Kinds::REQUESTS)
+            .and_if(awaits_durable, Kinds::DURABLE)
+            .and_if(awaits_applied, Kinds::APPLIED)
+    }
+
+    /// Handles queued inputs of peers and other threads, up to the limit of one turn.
+    fn receive_from_threads(&mut self, state: &mut DriverState) {
+        for _ in 0..MAX_INPUTS_PER_TURN {
+            let Ok(input) = self.outbox.threads.try_recv() else { return };
+            self.handle_input(input, state);
+        }
+        // The next turn must not sleep over the rest.
+        self.outbox.bell.ring(Kinds::URGENT);
     }
 
     /// Handles queued requests of clients, until their commands fill one entry.
@@ -306,8 +325,7 @@ impl<O: OlderEntries> Driver<O> {
                 self.outbox.peers_waiting.fetch_sub(1, Ordering::Relaxed);
                 messages.into_iter().for_each(|m| self.replica.step(m));
             }
-            Input::Durable { number, send } => {
-                self.transport.send(send);
+            Input::Durable(number) => {
                 self.replica.on_durable(number);
                 if let Some(install) = state.install.take_if(|install| install.write_number <= number) {
                     let _ = self.applier.send(Work::Install(install.snapshot));
@@ -414,6 +432,20 @@ impl<O: OlderEntries> Driver<O> {
                 self.telemetry.proposals_ended(ProposalOutcome::Dropped, proposals.len());
                 proposals.into_iter().for_each(|p| drop(p.waiter.send(Err(error.clone()))));
             }
+        }
+    }
+
+    /// Sends a new commit index to the followers, once no entry has taken it along for [`COMMIT_RIDE_WAIT`].
+    fn announce_commit_if_due(&mut self, state: &mut DriverState) {
+        if !self.replica.has_unannounced_commit() {
+            state.announce_at = None;
+            return;
+        }
+
+        let now = Instant::now();
+        if *state.announce_at.get_or_insert(now + COMMIT_RIDE_WAIT) <= now {
+            self.replica.announce_commit();
+            state.announce_at = None;
         }
     }
 

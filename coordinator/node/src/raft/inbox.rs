@@ -1,6 +1,7 @@
 //! The owner thread's inbox: what peers, clients and the node's other threads send to it.
 
 use crate::error::NodeError;
+use crate::raft::bell::{Bell, Kinds};
 use crate::raft::pulse::Pulse;
 use crate::raft::snapshots::SnapshotName;
 use coordinator_core::command::Reply;
@@ -54,12 +55,8 @@ impl OrderConditions {
 pub enum Input {
     /// Messages of a peer.
     Peer(Vec<Message>),
-    /// The log is durable up to the write with this `number`.
-    Durable {
-        number: u64,
-        /// Messages that could not be sent before the write was durable.
-        send: Vec<Message>,
-    },
+    /// The log is durable up to the write with this number.
+    Durable(u64),
     /// The machine has applied up to this index.
     Applied(u64),
     /// The state machine was replaced by a peer's snapshot. The fields are the snapshot's index, and the log's clock at
@@ -94,6 +91,19 @@ pub enum Input {
     Stop,
 }
 
+impl Input {
+    /// The kind under which an input from a peer or a thread rings the bell.
+    fn kind(&self) -> Kinds {
+        match self {
+            Input::Durable(_) => Kinds::DURABLE,
+            Input::Applied(_) => Kinds::APPLIED,
+            // Pulses are ten ticks apart, so one can wait for the next tick.
+            Input::Pulse(..) => Kinds::NONE,
+            _ => Kinds::URGENT,
+        }
+    }
+}
+
 /// Where inputs go. Cheap to clone.
 #[derive(Clone)]
 pub struct Inbox {
@@ -103,6 +113,7 @@ pub struct Inbox {
     clients: Sender<Input>,
     /// How many batches of peer messages are in `threads`.
     peers_waiting: Arc<AtomicUsize>,
+    bell: Arc<Bell>,
 }
 
 /// The receiving end of an [`Inbox`], which the owner thread reads.
@@ -110,6 +121,7 @@ pub struct InboxReceiver {
     pub(super) threads: Receiver<Input>,
     pub(super) clients: Receiver<Input>,
     pub(super) peers_waiting: Arc<AtomicUsize>,
+    pub(super) bell: Arc<Bell>,
 }
 
 /// An inbox and its other end.
@@ -117,16 +129,20 @@ pub fn inbox() -> (Inbox, InboxReceiver) {
     let (threads, threads_out) = crossbeam_channel::unbounded();
     let (clients, clients_out) = crossbeam_channel::bounded(CLIENT_QUEUE);
     let waiting = Arc::new(AtomicUsize::new(0));
+    let bell = Arc::new(Bell::default());
     (
-        Inbox { threads, clients, peers_waiting: waiting.clone() },
-        InboxReceiver { threads: threads_out, clients: clients_out, peers_waiting: waiting },
+        Inbox { threads, clients, peers_waiting: waiting.clone(), bell: bell.clone() },
+        InboxReceiver { threads: threads_out, clients: clients_out, peers_waiting: waiting, bell },
     )
 }
 
 impl Inbox {
     /// Queues an input that must not be dropped. Returns false if the owner thread has ended.
     pub fn send(&self, input: Input) -> bool {
-        self.threads.send(input).is_ok()
+        let kind = input.kind();
+        let is_queued = self.threads.send(input).is_ok();
+        self.bell.ring(kind);
+        is_queued
     }
 
     /// Queues a peer's messages; drops them if too many are waiting.
@@ -135,7 +151,7 @@ impl Inbox {
             self.peers_waiting.fetch_sub(1, Ordering::Relaxed);
             return;
         }
-        let _ = self.threads.send(Input::Peer(messages));
+        self.send(Input::Peer(messages));
     }
 
     /// Queues a client's request; refuses it if the queue is full.
@@ -143,7 +159,9 @@ impl Inbox {
         self.clients.try_send(input).map_err(|e| match e {
             TrySendError::Full(_) => NodeError::Overloaded,
             TrySendError::Disconnected(_) => NodeError::NoLeader,
-        })
+        })?;
+        self.bell.ring(Kinds::REQUESTS);
+        Ok(())
     }
 }
 

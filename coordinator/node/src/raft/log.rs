@@ -27,15 +27,15 @@ use crate::raft::inbox::{Inbox, Input};
 use api::service::Reason;
 use coordinator_core::replica::{LogPosition, LogWrite, OlderEntries, RecoveredLog};
 use coordinator_telemetry::Telemetry;
-use crossbeam_channel::{Receiver, Sender};
 use parking_lot::Mutex;
-use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
+use raft::eraftpb::{ConfState, Entry, HardState, Message, Snapshot};
 use raft_engine::{Command, Config, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 use std::cell::Cell;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -281,19 +281,20 @@ impl RaftLog {
             .spawn(move || files.watch(&progress, &bootstrap, &needs_check, &end))
     }
 
-    /// Starts the writer thread.
+    /// Starts the writer thread. It passes the messages that waited for a write to `send`, once that write is durable.
     pub fn start_writer(
         &self,
         inbox: Inbox,
+        send: impl Fn(Vec<Message>) + Send + 'static,
         progress: Arc<WriterProgress>,
         telemetry: Telemetry,
         capacity: Arc<Capacity>,
     ) -> std::io::Result<(Sender<LogWrite>, std::thread::JoinHandle<()>)> {
-        let (sender, receiver) = crossbeam_channel::unbounded();
+        let (sender, receiver) = mpsc::channel();
         let log = self.clone();
         let thread = std::thread::Builder::new()
             .name("log-writer".into())
-            .spawn(move || run_writer(&log, &receiver, &inbox, &progress, &telemetry, &capacity))?;
+            .spawn(move || run_writer(&log, &receiver, &inbox, send, &progress, &telemetry, &capacity))?;
         Ok((sender, thread))
     }
 }
@@ -306,6 +307,7 @@ fn run_writer(
     log: &RaftLog,
     queue: &Receiver<LogWrite>,
     inbox: &Inbox,
+    send: impl Fn(Vec<Message>),
     progress: &WriterProgress,
     telemetry: &Telemetry,
     capacity: &Capacity,
@@ -347,10 +349,11 @@ fn run_writer(
         }
         *progress.busy_since.lock() = None;
 
-        let send = writes.into_iter().flat_map(|write| write.then_send).collect();
-        if !inbox.send(Input::Durable { number: contents.number, send }) {
+        // The owner thread hears of the write first, so that it knows of it when a peer answers these messages.
+        if !inbox.send(Input::Durable(contents.number)) {
             return;
         }
+        send(writes.into_iter().flat_map(|write| write.then_send).collect());
     }
 }
 
@@ -665,7 +668,7 @@ mod tests {
         let (inbox, outbox) = inbox();
         let telemetry = Telemetry::new("n1").unwrap();
         let capacity = Capacity::start(folder, limits);
-        let (queue, thread) = log.start_writer(inbox, Arc::default(), telemetry, capacity).unwrap();
+        let (queue, thread) = log.start_writer(inbox, drop, Arc::default(), telemetry, capacity).unwrap();
         writes.into_iter().for_each(|write| queue.send(write).unwrap());
         drop(queue);
         thread.join().unwrap();

@@ -24,6 +24,7 @@
 //! - `settings`: the replicated settings, readable without the machine's lock.
 
 pub mod applier;
+mod bell;
 pub mod bootstrap;
 pub mod damage;
 pub mod data_dir;

@@ -26,11 +26,7 @@ impl World {
     /// The owner thread's turn.
     pub(super) fn own(&mut self, at: usize) {
         let inputs = match &mut self.nodes[at].running {
-            Some(running) => {
-                // As if clients were many, then few.
-                running.replica.piggyback_commit((self.now / RIDES_STEPS).is_multiple_of(2));
-                std::mem::take(&mut running.inbox)
-            }
+            Some(running) => std::mem::take(&mut running.inbox),
             None => return,
         };
         for input in inputs {
@@ -50,6 +46,10 @@ impl World {
         let due = if due > 1 && running.heard_peer { 1 } else { due.min(100) };
         running.heard_peer &= due == 0;
         (0..due).for_each(|_| running.replica.tick());
+        // As if clients were many, then few.
+        if !(self.now / RIDES_STEPS).is_multiple_of(2) {
+            running.replica.announce_commit();
+        }
         let turn = running.replica.turn();
         running.turns += 1;
         self.check_turn(at, &turn);
@@ -90,14 +90,11 @@ impl World {
                 running.ends.insert(from, pulse);
                 self.compare_ends(at);
             }
-            Input::Durable { number, send } => {
+            Input::Durable(number) => {
                 running.replica.on_durable(number);
                 if let Some((_, file)) = running.install.take_if(|(n, _)| *n <= number) {
                     running.work.push_back(ApplierInput::Install(file));
                 }
-                let left = !send.is_empty();
-                self.send(at, send);
-                return left && self.reached(at, Boundary::MessagesLeft);
             }
             Input::Applied(index) => {
                 running.replica.on_applied(index);
@@ -240,7 +237,7 @@ impl World {
         let must_sync = record.iter().any(|w| w.must_sync) && self.mutation != Mutation::SkippedSync;
         let forget = self.mutation == Mutation::ForgottenTruncation;
         let number = record.iter().map(|w| w.number).max().unwrap_or_default();
-        let send = record.iter_mut().flat_map(|w| std::mem::take(&mut w.then_send)).collect();
+        let send: Vec<_> = record.iter_mut().flat_map(|w| std::mem::take(&mut w.then_send)).collect();
         if self.mutation == Mutation::VoteNotPersisted {
             let states = record.iter_mut().filter_map(|w| w.hard_state.as_mut());
             states.for_each(|state| state.vote = 0);
@@ -264,7 +261,11 @@ impl World {
             return;
         }
         if let Some(running) = &mut self.nodes[at].running {
-            running.inbox.push_back(Input::Durable { number, send });
+            running.inbox.push_back(Input::Durable(number));
+        }
+        if !send.is_empty() {
+            self.send(at, send);
+            self.reached(at, Boundary::MessagesLeft);
         }
     }
 
