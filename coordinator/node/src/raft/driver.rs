@@ -284,8 +284,8 @@ impl<O: OlderEntries> Driver<O> {
 
         let status = self.replica.status();
         let is_new_leader = status.role == raft::StateRole::Leader && !status.leader_ready;
-        let awaits_applied =
-            is_new_leader || !state.reads_by_index.is_empty() || !state.unproposed.is_empty();
+        let has_waiting_clients = !state.reads_by_index.is_empty() || !state.unproposed.is_empty();
+        let awaits_applied = is_new_leader || has_waiting_clients || self.replica.change_pending();
 
         Kinds::URGENT
             .and_if(!is_gathering, Kinds::REQUESTS)
@@ -304,14 +304,20 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Handles queued requests of clients, until their commands fill one entry.
+    ///
+    /// It takes one request even if refused commands fill the entry already. Otherwise reads would wait behind those
+    /// commands, and this thread would spin on a queue that it never empties.
     fn receive_from_clients(&mut self, state: &mut DriverState) {
         let mut bytes: usize = state.unproposed.iter().map(|p| p.command.len()).sum();
-        while state.unproposed.len() < self.limits.batch_commands() && bytes < ENTRY_BYTES {
-            let Ok(input) = self.outbox.clients.try_recv() else { break };
+        while let Ok(input) = self.outbox.clients.try_recv() {
             if let Input::Propose(command, ..) = &input {
                 bytes += command.len();
             }
             self.handle_input(input, state);
+
+            if state.unproposed.len() >= self.limits.batch_commands() || bytes >= ENTRY_BYTES {
+                break;
+            }
         }
     }
 
