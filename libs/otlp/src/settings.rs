@@ -119,7 +119,7 @@ pub enum SettingsError {
         source: std::io::Error,
     },
     /// A line in the file with headers is not a valid header.
-    #[error("headers {path}, line {line}: must be `name: value`")]
+    #[error("headers {path}, line {line}: must be `name: value`, in ASCII")]
     Headers { path: PathBuf, line: usize },
 }
 
