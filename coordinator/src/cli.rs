@@ -45,7 +45,7 @@ pub fn main(trim_allocator: fn()) -> ExitCode {
             ExitCode::FAILURE
         })
     });
-    program::end(code)
+    program::without_exit_handlers(code)
 }
 
 /// Records why a start failed in the data directory, where the recovery daemon on this host finds it.

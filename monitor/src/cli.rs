@@ -47,9 +47,7 @@ pub fn main(manual: Manual) -> ExitCode {
 
     let code = load_config_and_run(flags, manual, &runtime);
     runtime.block_on(export.shutdown(FLUSH_TIMEOUT));
-    // This waits for blocking work, such as a file that is being saved.
-    drop(runtime);
-    program::end(code)
+    program::without_exit_handlers(code)
 }
 
 /// Loads the config and runs the monitor. With `--check-config`, it only checks the config.

@@ -39,8 +39,8 @@ mod url;
 pub use shell::shell_word;
 pub use url::{percent_decode, percent_encode};
 
-use std::io::Write;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 /// How long the report of a panic may hold up the end of the process.
@@ -66,26 +66,34 @@ pub fn begin() {
     }));
 }
 
-/// Ends a process that has DuckDB in it, without running the handlers that `exit` would run.
+/// Makes the process skip its exit handlers once `main` has returned `code`. Call it last, in a program with DuckDB.
 ///
-/// Those destroy DuckDB's global objects. A thread that is still in a query would then crash the process, and a stop
-/// would count as a crash.
-pub fn end(code: ExitCode) -> ExitCode {
-    // An instrumented build writes its profile from such a handler.
+/// Those handlers destroy DuckDB's global objects. A thread that is still in a query would then crash the process, and
+/// a stop would count as a crash.
+pub fn without_exit_handlers(code: ExitCode) -> ExitCode {
+    static NUMBER: AtomicU8 = AtomicU8::new(0);
+    // Handlers run in reverse order, so this one is the first. Rust has flushed standard output by then.
+    #[allow(unsafe_code)]
+    extern "C" fn exit_now() {
+        log::flush();
+        // SAFETY: an exit handler may call `_exit`.
+        unsafe { libc::_exit(NUMBER.load(Ordering::Relaxed).into()) }
+    }
+
+    // An instrumented build writes its profile from an exit handler.
     if std::env::var_os("LLVM_PROFILE_FILE").is_some() {
         return code;
     }
 
-    log::flush();
-    let _ = std::io::stdout().flush();
-
     // `ExitCode` does not reveal its number.
     let number = (0..=u8::MAX).find(|number| ExitCode::from(*number) == code).unwrap_or(1);
-    // SAFETY: `_exit` has no preconditions.
+    NUMBER.store(number, Ordering::Relaxed);
+    // SAFETY: the handler lives as long as the process, does not unwind, and does not call `exit`.
     #[allow(unsafe_code)]
     unsafe {
-        libc::_exit(number.into())
+        libc::atexit(exit_now);
     }
+    code
 }
 
 /// Whether this process ignores SIGHUP, as it does under `nohup`. Such a process must keep ignoring the signal.
