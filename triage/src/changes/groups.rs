@@ -98,7 +98,7 @@ impl fmt::Display for Group<'_> {
             // These sentences have no plural.
             ChangeKind::Order | ChangeKind::Member => {
                 places.retain(|place| *place != first.place);
-                write!(f, "{first} (likewise {})", self.list(&places))
+                write!(f, "{first} (the same for {})", self.list(&places))
             }
             _ => {
                 let mut everywhere = first.clone();

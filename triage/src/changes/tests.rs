@@ -130,7 +130,7 @@ fn like_changes_are_one_sentence() {
         [
             "The config key x on n1 and n3 changed from 1 to 2",
             "The config key x on n2 changed from 1 to 3",
-            "a was held (likewise b)"
+            "a was held (the same for b)"
         ]
     );
 }

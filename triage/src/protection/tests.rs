@@ -107,7 +107,8 @@ fn what_no_member_has_is_said_once_and_can_be_declared() {
         })
     };
     let answers = [NotSetUp, NotSetUp, Yes, Yes, Yes];
-    let once = "no recovery daemon would restart node-1; likewise node-2, node-3. Run a recovery daemon";
+    let once =
+        "no recovery daemon would restart node-1; the same goes for node-2, node-3. Run a recovery daemon";
     assert!(!without_daemons(&[]).is(answers, &[], once).is_protected);
     let declared = "left out on purpose: automatic restart, Alertmanager, alert receivers";
     assert!(without_daemons(&Safeguard::OPTIONAL).is(answers, &[], declared).is_protected);

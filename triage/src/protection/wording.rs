@@ -183,9 +183,9 @@ fn build_line(check: &Check, others: BTreeSet<&str>, now: Timestamp) -> Line {
     }
 
     if check.answer == Answer::Yes && others.len() > MAX_NAMED {
-        text += &format!("; likewise {} others", others.len());
+        text += &format!("; the same goes for {} others", others.len());
     } else if !others.is_empty() {
-        text += &format!("; likewise {}", Vec::from_iter(others).join(", "));
+        text += &format!("; the same goes for {}", Vec::from_iter(others).join(", "));
     }
     let remedy = if check.answer == Answer::Yes { String::new() } else { check.remedy.clone() };
     Line { answer: check.answer, text, remedy }
