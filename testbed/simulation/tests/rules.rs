@@ -8,8 +8,8 @@ use simulation::{
     ATTENDED_KINDS, Failure, Omission, attend_seed, attend_seeds, broken_without, chosen_seeds, rules_table,
 };
 
-/// Seeds of a plain test run.
-const SEEDS: u64 = 40;
+/// Seeds of a plain test run. Every kind of fault must occur in them, and the rarest does in about one seed of forty.
+const SEEDS: u64 = 120;
 /// Within this many seeds a daemon without a safeguard must break its rule.
 const MANY_SEEDS: u64 = 2_000;
 

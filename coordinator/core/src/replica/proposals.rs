@@ -182,6 +182,14 @@ mod tests {
         }
     }
 
+    /// A group that the first replica leads. No answer to a heartbeat is pending, as one can bring on an append.
+    fn quiet_group() -> Vec<Replica<Disk>> {
+        let mut replicas = Group::led_by_1().replicas;
+        let pending = replicas.iter_mut().flat_map(settle).collect();
+        deliver(&mut replicas, pending);
+        replicas
+    }
+
     /// Lets the first replica commit one more entry, and returns the commit index of each.
     fn write(replicas: &mut [Replica<Disk>]) -> Vec<u64> {
         replicas[0].propose_with(&[], Vec::new(), 0, 0, 1).unwrap();
@@ -196,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_commit_index_goes_with_the_next_entry_or_is_announced_once() {
-        let replicas = &mut Group::led_by_1().replicas;
+        let replicas = &mut quiet_group();
         assert_eq!(write(replicas), [2, 1, 1, 1]);
         assert_eq!(write(replicas), [3, 2, 2, 2]);
         assert!(replicas[0].has_unannounced_commit());
@@ -210,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_leader_awaits_its_own_disk_only_once_a_peer_is_ahead_of_it() {
-        let replicas = &mut Group::led_by_1().replicas;
+        let replicas = &mut quiet_group();
         replicas[0].propose_with(&[], Vec::new(), 0, 0, 1).unwrap();
         let turn = replicas[0].turn();
         assert!(!replicas[0].awaits_durable());
