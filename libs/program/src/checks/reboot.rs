@@ -104,7 +104,7 @@ fn check_process(who: &str, groups: &str, root: &Path) -> Check {
     let check = |answer, evidence: String| Safeguard::Reboot.check(who, answer, evidence);
     let Some(unit) = lasting_unit(groups, root) else {
         return check(Answer::NotSetUp, format!("no systemd unit starts {who} at boot"))
-            .remedy("Run it as a systemd service that starts at boot (`systemctl enable`). The package has such units.");
+            .remedy("Run it as a systemd service that starts at boot. The package has such units.");
     };
     if groups.contains("/user@") {
         return check(Answer::Unknown, format!("a user's own service manager runs {who}, as {unit}"));
