@@ -41,7 +41,7 @@ def parse() -> argparse.Namespace:
         default=["coordinator", "recovery", "holdfast"],
         help="the programs that --mix replaces; by default all but the monitor",
     )
-    drawable = [WORK, *FAMILIES, *(name for name, kind in KINDS.items() if kind.weight)]
+    drawable = [WORK, *FAMILIES, *(name for name, kind in KINDS.items() if kind.weight or kind.exact)]
     parser.add_argument("--only", choices=drawable, metavar="NAME", help="draws only this family or kind: %(choices)s")
     parser.add_argument("--seeds", type=int, default=30, help="how many seeds to run")
     parser.add_argument("--from", dest="first", type=int, default=1, help="the first seed")

@@ -9,12 +9,13 @@ from signal import SIGKILL
 from .cluster import Cluster
 from .draws import Fault
 from .fleet import in_background, keep_crashing
-from .host import SYNC_DIAL, Host, wait_for
-from .injectors import Change, Checked, Graded, Undo, boot, dropping, start_if_dead
+from .host import DESK, SYNC_DIAL, Host, wait_for
+from .injectors import INJECTORS, Change, Checked, Graded, Undo, boot, dropping, start_if_dead
 from .misses import Failure, Miss
 from .receivers import ALERTMANAGER, WEBHOOK
 
 RETRY_AFTER_SECONDS = 20
+LINK_DOWN_SECONDS = 8
 
 
 def throttle_disks(_: Cluster, hosts: list[Host], fault: Fault) -> Undo:
@@ -36,6 +37,22 @@ def throttle_disks(_: Cluster, hosts: list[Host], fault: Fault) -> Undo:
 def lose_packets(cluster: Cluster, hosts: list[Host], fault: Fault) -> Undo:
     rules = [f"ip {end} HOST numgen random mod 100 < {fault.amount}" for end in ("saddr", "daddr")]
     return dropping(*rules)(cluster, hosts)
+
+
+def lose_packets_everywhere(cluster: Cluster, hosts: list[Host], fault: Fault) -> Undo:
+    """The switch between the hosts is faulty. Their links to the monitor and the clients are sound."""
+    return dropping(f"ip saddr HOST ip daddr != {DESK} numgen random mod 100 < {fault.amount}")(cluster, hosts)
+
+
+def flap_link(cluster: Cluster, hosts: list[Host], fault: Fault) -> Undo:
+    def flap(is_over: threading.Event) -> None:
+        while not is_over.is_set():
+            mend = INJECTORS["link dead"](cluster, hosts)
+            is_over.wait(LINK_DOWN_SECONDS)
+            mend()
+            is_over.wait(fault.amount)
+
+    return in_background(flap)
 
 
 def oom_counters() -> list[Path]:
@@ -110,7 +127,12 @@ def limit_rate(cluster: Cluster, _: list[Host], __: str) -> Undo:
     return Checked(misses, lambda: None)
 
 
-GRADED: dict[str, Graded] = {"disks throttled": throttle_disks, "link degraded": lose_packets}
+GRADED: dict[str, Graded] = {
+    "disks throttled": throttle_disks,
+    "link degraded": lose_packets,
+    "link flaps": flap_link,
+    "network lossy": lose_packets_everywhere,
+}
 CHANGES: dict[str, Change] = {
     "node out of memory": kill_for_memory,
     "second host dies": lose_hosts_in_turn,

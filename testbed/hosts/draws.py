@@ -153,7 +153,7 @@ def draw_faults(seed: int, only: str | None) -> Draw:
     dice = random.Random(seed)
     turns = ODD_TURNS if seed % 2 else EVEN_TURNS
     kinds = [KINDS[only]] if only in KINDS else FAMILIES[only or turns[seed // 2 % len(turns)]]
-    (kind,) = dice.choices(kinds, [kind.weight for kind in kinds])
+    (kind,) = dice.choices(kinds, [1] if only in KINDS else [kind.weight for kind in kinds])
 
     hosts = 3 if kind.needs == "three hosts" else dice.choice([3, 3, 5])
     layout = Layout(hosts, kind.needs == "names" or dice.random() < 0.5, kind.needs == "secure" or dice.random() < 0.4)

@@ -102,6 +102,8 @@ class Kind:
     is_critical: bool = False
     # Whether the headline, the incident and the page have to hold still while it lasts.
     is_steady: bool = False
+    # Whether it leaves no sign for many seconds at a time. Its incident may then be cooling, but not resolved.
+    has_long_pauses: bool = False
     # Whether jobs that do run may occupy every slot.
     takes_slots: bool = False
     # Whether the operator has announced it, so that runs without a verdict are no news.
@@ -407,6 +409,13 @@ ALARMS = [
          says="repair resume", pages="must", pager_says="repair resume", patience=60, restarts=True),
     Kind("webhook limits its rate", 1, NOWHERE, "", "condition", "(?i)webhook|receiver", lingering="condition",
          patience=90, receiver=WEBHOOK),
+    # Only `--only` draws these, so that the seeds of known failures keep their faults.
+    Kind("link flaps", 0, EITHER, "partition faulty_link", "unreachable", NETWORK, MOVES, is_gradual=True,
+         is_steady=True, has_long_pauses=True, strengths=(12, 22), unit="pauses of {} s", lasts=110),
+    Kind("network lossy", 0, ALL, "faulty_link",
+         "slow_link slow_network partition unreachable repeated_elections no_leader", NETWORK, MOVES, survives="none",
+         is_gradual=True, pages="must", pager_says=NETWORK, is_one_page=True, is_steady=True, strengths=(20, 35, 50),
+         unit="{}% loss", patience=110, lasts=110),
 ]  # fmt: skip
 FAMILIES = {
     "infrastructure": INFRASTRUCTURE,

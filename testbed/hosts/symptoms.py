@@ -98,7 +98,12 @@ def steadiness_misses(evidence: Evidence) -> list[Miss]:
     flips = sum(a != b for a, b in pairwise(stance_of(reading.headline) for reading in readings))
 
     def closings_among(listed: list[list[dict[str, Any]]]) -> int:
-        is_open = [any(evidence.is_about(fault, incident) for incident in incidents) for incidents in listed]
+        ids = {i.get("id") for incidents in listed for i in incidents if evidence.is_about(fault, i)}
+        is_open = [
+            any(evidence.is_about(fault, incident) for incident in incidents)
+            or (fault.kind.has_long_pauses and bool(ids & reading.cooling))
+            for incidents, reading in zip(listed, readings, strict=True)
+        ]
         return sum(before and not after for before, after in pairwise(is_open))
 
     closings = closings_among([reading.incidents for reading in readings])

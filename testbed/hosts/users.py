@@ -22,6 +22,8 @@ class Reading:
     headline: str
     incidents: list[dict[str, Any]]
     notes: list[dict[str, Any]]
+    # The ids of the incidents that have ended, but are not called resolved yet.
+    cooling: frozenset[str] = frozenset()
 
 
 class Users:
@@ -92,7 +94,9 @@ class Users:
         service = verdict["service"] if verdict else {"state": "none", "headline": "no verdict"}
         incidents = [incident for incident in (verdict or {}).get("incidents", []) if incident["severity"] != "info"]
         notes = [incident for incident in (verdict or {}).get("incidents", []) if incident["severity"] == "info"]
-        self.readings.append(Reading(time.monotonic(), service["state"], service["headline"], incidents, notes))
+        cooling = frozenset(incident["id"] for incident in (verdict or {}).get("cooling", []))
+        reading = Reading(time.monotonic(), service["state"], service["headline"], incidents, notes, cooling)
+        self.readings.append(reading)
 
     def is_served(self, seconds: float = 2) -> bool:
         """Whether tasks were both accepted and run lately."""
