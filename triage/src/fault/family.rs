@@ -45,6 +45,11 @@ impl Cause {
         }
     }
 
+    /// Whether it is a fault of the network between nodes that run. Heavy loss shows as each of these in turn.
+    pub fn is_between_nodes(self) -> bool {
+        matches!(self, Partition | FaultyLink | SlowNetwork)
+    }
+
     /// The other families under which the same fault may appear to an observer with other evidence.
     pub fn look_alikes(self) -> &'static [Family] {
         match self {

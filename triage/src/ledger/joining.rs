@@ -85,7 +85,9 @@ impl LastSeen<'_> {
             return false;
         }
 
-        let has_spread = known.cause == new.cause && new.cause.is(Property::ShownJoined);
+        // Each node's links are also its peers', so a fault between the nodes may show on any of them.
+        let is_same_network = known.cause.is_between_nodes() && new.cause.is_between_nodes();
+        let has_spread = is_same_network || (known.cause == new.cause && new.cause.is(Property::ShownJoined));
         // Alerts about the work name no node, so one of another kind would be no news to those who were paged.
         let is_same_harm_to_work = (known.cause.kind() == new.cause.kind() || !self.has_fired)
             && [known, new].iter().all(|subject| subject.cause.place() == Place::Work);

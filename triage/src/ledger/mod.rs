@@ -189,10 +189,14 @@ impl Ledger {
         self.keep_together(&mut causes, view);
         let continued = self.assign(&Vec::from_iter(causes.iter().map(|(cause, _)| cause)), view);
 
-        let graded =
-            Vec::from_iter(causes.into_iter().zip(&continued).map(|(cause, index)| {
-                (grader.grade(cause, index.map(|index| &self.entries[index])), *index)
-            }));
+        let mut graded = Vec::new();
+        for ((mut finding, symptoms), index) in causes.into_iter().zip(&continued) {
+            let entry = index.map(|index| &self.entries[index]);
+            if let Some(entry) = entry {
+                entry.keep_nodes_of_outage(&mut finding, view);
+            }
+            graded.push((grader.grade((finding, symptoms), entry), *index));
+        }
 
         // Every entry counts as absent from this round until it is shown below.
         for entry in &mut self.entries {

@@ -1,6 +1,8 @@
 //! Keeps an incident shown while its fault pauses, or while the evidence for it can't get through.
 
 use super::entry::{Detection, Entry};
+use super::signal::Signal;
+use crate::diagnosis::stops_service;
 use crate::evidence::cluster_view::{ClusterView, Hearing, NodeView};
 use crate::evidence::report::{ScrapeFailure, seconds_between};
 use crate::fault::cause::{Cause, Place, Property};
@@ -46,6 +48,23 @@ impl Entry {
         };
 
         Some(Finding { evidence: vec![format!("{} ({why})", detection.evidence)], ..finding })
+    }
+
+    /// Adds the nodes that the incident has named so far, while bad links keep the service down. Which of those links carry
+    /// a packet in one round is chance, and a change of nodes would be news to people.
+    pub(super) fn keep_nodes_of_outage(&self, finding: &mut Finding, view: &ClusterView) {
+        let continues_outage =
+            self.is_shown() && self.finding.severity == Severity::Critical && stops_service(finding, view);
+        if !continues_outage || !finding.cause.is_between_nodes() || finding.nodes.is_empty() {
+            return;
+        }
+
+        let held = self.signals.iter().filter(|signal| !signal.is_released()).map(Signal::subject);
+        let of_links = held.filter(|subject| subject.cause.is_between_nodes());
+        finding.nodes.extend(of_links.flat_map(|subject| subject.nodes.to_vec()));
+        finding.nodes.retain(|node| !view.non_members.contains(node));
+        finding.nodes.sort();
+        finding.nodes.dedup();
     }
 
     /// Whether `found` is only one of the links of this incident's node, which is known to lose packets. Such a finding

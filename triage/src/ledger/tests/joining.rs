@@ -132,6 +132,32 @@ fn look_alikes_are_one_fault_only_on_the_same_node() {
 }
 
 #[test]
+fn a_fault_between_the_nodes_is_one_incident_whichever_links_show_it() {
+    let mut book = after_three_spells(FaultyLink);
+    let id = book.one(FaultyLink).id;
+
+    let incidents = book.rounds(1, &[(Partition, "node-1")]).incidents;
+
+    assert_eq!(Vec::from_iter(incidents.iter().map(|incident| &incident.id)), [&id]);
+    assert_eq!(incidents[0].finding.nodes, ["node-1"]);
+}
+
+#[test]
+fn bad_links_keep_their_nodes_for_as_long_as_they_stop_the_service() {
+    let mut book = Book::new(Role::Monitor);
+    let serving = std::mem::replace(&mut book.view, outage());
+    let named =
+        |book: &mut Book, cause, node| book.rounds(1, &[(cause, node)]).incidents.remove(0).finding.nodes;
+
+    book.rounds(1, &[(Partition, "node-1"), (Partition, "node-3")]);
+    assert_eq!(named(&mut book, FaultyLink, "node-3"), ["node-1", "node-3"]);
+    assert_eq!(named(&mut book, Partition, "node-1"), ["node-1", "node-3"]);
+
+    book.view = ClusterView { at: book.view.at, ..serving };
+    assert_eq!(named(&mut book, Partition, "node-3"), ["node-3"]);
+}
+
+#[test]
 fn an_outage_stays_critical_through_its_elections() {
     let mut book = Book::new(Role::Monitor);
     let severity = |book: &mut Book| book.rounds(1, &[(SlowDisk, "node-2")]).incidents[0].finding.severity;
