@@ -201,20 +201,28 @@ async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
         fields
     };
 
+    let age_ms = shared.time_since_last_round().as_millis() as u64;
+    let mut daemons = model.view.running_daemons();
+    for daemon in daemons.values_mut() {
+        daemon.age_ms += age_ms;
+    }
+
     let verdict = model.verdict();
     let incidents: Vec<_> = model.incidents.iter().map(with_start).collect();
     let seconds = model.availability.seconds(*at - crate::incidents::availability::DAY, *at);
     Json(serde_json::json!({
         "round": round,
         "at": at,
-        "age_ms": shared.time_since_last_round().as_millis() as u64,
+        "age_ms": age_ms,
         "cluster_ids": cluster_ids,
         "addresses": nodes.iter().map(|node| &node.address).chain(client_address).collect::<Vec<_>>(),
         "service": service,
         "paused": verdict.paused,
         "protection": verdict.protection,
         "incidents": incidents,
+        "cooling": verdict.cooling,
         "next_step": verdict.next_step,
+        "daemons": daemons,
         "monitor_faults": model.own.faults(),
         "limits": model.limits.changed(),
         "last_24h_seconds": seconds,

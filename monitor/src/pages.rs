@@ -59,7 +59,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use triage::evidence::report::{Span, seconds_between};
-use triage::verdict::Verdict;
+use triage::verdict::{CoolingIncident, Verdict};
 use triage::{ClusterView, Finding, Severity};
 use web::fragments::Tone;
 use web::pages::{
@@ -110,10 +110,20 @@ impl PageModel {
         self.audit.as_ref()?.joined.as_ref()
     }
 
-    /// The verdict, including a sentence about any pause of automatic repair.
+    /// The verdict, with any pause of automatic repair and the incidents that are cooling.
     pub fn verdict(&self) -> Verdict {
         let verdict = Verdict::new(&self.view, &self.incidents);
-        Verdict { paused: daemon::paused_repair(self), ..verdict }
+        Verdict { paused: daemon::paused_repair(self), cooling: self.cooling(None), ..verdict }
+    }
+
+    /// The cooling incidents of `only_node`, or of the whole cluster.
+    fn cooling(&self, only_node: Option<&str>) -> Vec<CoolingIncident> {
+        self.records
+            .iter()
+            .filter(|record| record.is_cooling)
+            .filter(|record| only_node.is_none_or(|node| record.nodes.iter().any(|name| name == node)))
+            .map(|record| CoolingIncident { id: record.id.clone(), title: record.title.clone() })
+            .collect()
     }
 
     /// The record of an incident of this round.

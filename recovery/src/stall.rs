@@ -53,7 +53,7 @@ pub async fn watch(shared: Arc<Shared>, clock: Clock, interval: Duration, releas
         published.halted = Some(why);
         published.verdict = None;
         published.service = Default::default();
-        published.other_states.clear();
+        published.others = Default::default();
         shared.metrics.show_halted(true);
         if let Some(release) = &release_lease {
             release();

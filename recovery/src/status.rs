@@ -22,7 +22,6 @@ use crate::act::alert_messages::Ending;
 use crate::act::alert_path::AlertPath;
 use crate::act::halt::HaltAlert;
 use crate::act::outbox::Alert;
-use crate::act::shared_pages::{Listings, pages_from_ids};
 use crate::act::test_alert::TestAlert;
 use crate::audit::incident_history::IncidentHistory;
 use crate::audit::record::Record;
@@ -31,6 +30,7 @@ use crate::decide::{PlanView, pauses};
 use crate::driver::{AlertRecords, Signals};
 use crate::metrics::Metrics;
 use crate::observe::observation::Observation;
+use crate::observe::other_daemons::OtherDaemons;
 use api::check_in::{CheckInAnswer, DaemonFacts, FullCheckIn};
 use api::holds::Holds;
 use api::name::one_line;
@@ -195,10 +195,7 @@ pub struct PublishedStatus {
     /// The state for the check-ins as of the last round, and when it was published. [`PublishedStatus::state`]
     /// completes it.
     pub round_state: Option<(DaemonState, Instant)>,
-    /// What the other running daemons have said, by their ids.
-    pub other_states: BTreeMap<String, DaemonState>,
-    /// The pages that those daemons list.
-    pub other_pages: Listings,
+    pub others: OtherDaemons,
     /// The name of this daemon's webhook. `None` if other daemons should send the alerts in its place.
     pub webhook: Option<String>,
     /// The open alerts that have been sent to the webhook.
@@ -424,21 +421,7 @@ impl PublishedStatus {
             Instant::now(),
         ));
 
-        let others =
-            observation.cluster.live_daemons().into_iter().filter(|daemon| daemon.id != self.check_in.id);
-        self.other_states = others
-            .filter_map(|daemon| Some((daemon.id.clone(), observation.cluster.state_of(daemon)?.clone())))
-            .collect();
-        let pages_of = |id: &String| {
-            let pages = match observation.cluster.daemon_facts(id) {
-                Some(facts) if facts.pages.is_empty() => pages_from_ids(id, &facts.alert_ids),
-                Some(facts) => facts.pages.clone(),
-                None => Vec::new(),
-            };
-            (id.clone(), pages)
-        };
-        self.other_pages = self.other_states.keys().map(pages_of).collect();
-
+        self.others.note_round(&self.check_in.id, observation);
         self.cluster_id.clone_from(&history.cluster_id);
         self.daemons.note_guards(observation, &history.non_members);
     }

@@ -403,6 +403,9 @@ fn show_verdict(sourced: &SourcedVerdict) {
     for line in sourced.lines(palette) {
         print::out(&line);
     }
+    for incident in &sourced.verdict.cooling {
+        print::out(&print::visible(&incident.to_string()));
+    }
     if let Some(paused) = &sourced.verdict.paused {
         print::out(&palette.paint(Tone::Warn, paused));
     }

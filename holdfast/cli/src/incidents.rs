@@ -78,6 +78,9 @@ struct Row {
     started_at: jiff::Timestamp,
     ended_at: Option<jiff::Timestamp>,
     outcome: String,
+    /// Whether the fault has gone away, but may still return.
+    #[serde(default)]
+    is_cooling: bool,
     seconds_without_writes: f64,
     /// For how long during the incident the monitor did not know whether tasks were accepted.
     unobserved_seconds: f64,
@@ -120,7 +123,7 @@ impl Row {
             self.title,
             lasted,
             without_writes,
-            self.outcome.replace('_', " "),
+            if self.is_cooling { "cooling".to_owned() } else { self.outcome.replace('_', " ") },
             self.id,
         ]
         .map(|cell| print::visible(&cell))

@@ -96,6 +96,9 @@ pub struct IncidentRecord {
     /// When the incident ended. None while it is open.
     pub ended_at: Option<Timestamp>,
     pub outcome: IncidentOutcome,
+    /// Whether its fault has gone away, but may still return. The ledger decides that, so a stored value is ignored.
+    #[serde(skip_deserializing, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cooling: bool,
     #[serde(flatten)]
     pub impact: Impact,
     /// The evidence of the latest finding.
@@ -163,6 +166,7 @@ impl IncidentRecord {
             detected_at,
             ended_at: None,
             outcome: IncidentOutcome::Ongoing,
+            is_cooling: false,
             impact: Impact::default(),
             evidence: Vec::new(),
             missing_history: None,

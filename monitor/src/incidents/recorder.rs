@@ -129,10 +129,15 @@ impl TrackedIncident {
         is_new.then(|| TimelineEntry::new(at, kind, text).for_incident(&self.record))
     }
 
-    /// Stores the alerts that the ledger fires for the incident. They outlast its end until the all-clear.
-    fn copy_escalations(&mut self, round: &Round) {
-        let unclosed = round.unclosed.iter().find(|incident| incident.id == self.record.id);
-        self.record.escalations = unclosed.map(|incident| incident.escalations.clone()).unwrap_or_default();
+    /// Copies what outlasts the incident's end until the ledger closes it: its alerts, and its cooling.
+    fn follow_ledger(&mut self, round: &Round) {
+        let record = &mut self.record;
+        let unclosed = round.unclosed.iter().find(|incident| incident.id == record.id);
+        record.escalations = unclosed.map(|incident| incident.escalations.clone()).unwrap_or_default();
+
+        let may_return =
+            record.outcome == IncidentOutcome::Resolved && record.cause.is_some_and(Cause::may_flap);
+        record.is_cooling = may_return && unclosed.is_some();
     }
 
     /// Marks an open incident as a drill if the announced drill explains it, and returns a note that says so.
@@ -165,6 +170,7 @@ impl TrackedIncident {
         let record = &self.record;
         saved.ended_at != record.ended_at
             || saved.outcome != record.outcome
+            || saved.is_cooling != record.is_cooling
             || saved.cause != record.cause
             || saved.nodes != record.nodes
             || saved.drill != record.drill
@@ -280,8 +286,8 @@ impl Recorder {
             span_began || blackout_outage.is_some() || at.duration_since(self.saved_at).abs() >= SAVE_EVERY;
         let mut records = Vec::new();
         for index in 0..self.tracked.len() {
-            self.tracked[index].copy_escalations(round);
             self.update_drill_and_end(index, round);
+            self.tracked[index].follow_ledger(round);
             records.extend(self.update_impact_and_save(index, view, inputs.runs, is_save_due));
         }
 

@@ -142,6 +142,31 @@ async fn an_outage_is_charged_to_its_cause_and_not_to_what_is_merely_open() {
 }
 
 #[tokio::test]
+async fn a_record_is_resolved_only_once_its_fault_can_no_longer_continue_it() {
+    let cut_off = |answers: &mut Answers| _ = answers.cut(1, 3).cut(3, 1).cut(2, 3).cut(3, 2);
+    let states = |watch: &Watch| {
+        Vec::from_iter(watch.recorder.records().iter().map(|record| (record.outcome, record.is_cooling)))
+    };
+    let mut watch = Watch::start().await;
+
+    watch.rounds(8, cut_off);
+    for _ in 0..22 {
+        watch.rounds(1, |_| {});
+        assert_eq!(states(&watch), [(IncidentOutcome::Resolved, true)]);
+    }
+
+    watch = watch.restart_after(1).await;
+    watch.rounds(1, |_| {});
+    assert_eq!(states(&watch), [(IncidentOutcome::Resolved, true)]);
+
+    watch.rounds(10, |_| {});
+    assert_eq!(states(&watch), [(IncidentOutcome::Resolved, false)]);
+
+    watch.rounds(8, cut_off);
+    assert_eq!(states(&watch), [(IncidentOutcome::Ongoing, false), (IncidentOutcome::Resolved, false)]);
+}
+
+#[tokio::test]
 async fn an_outage_that_a_daemon_cannot_explain_joins_the_record_of_its_cause() {
     let mut watch = Watch::start().await;
     watch.rounds(11, over_memory);

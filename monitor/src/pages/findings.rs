@@ -13,7 +13,7 @@ use super::{PageModel, help, incident, incidents, node_href, tone};
 use crate::incidents::IncidentRecord;
 use api::run::RunRecord;
 use program::capital;
-use triage::account::message::Label;
+use triage::account::message::{self, Label};
 use triage::evidence::cluster_view::Standing;
 use triage::evidence::report::shorten;
 use triage::evidence::storage;
@@ -37,6 +37,9 @@ fn card(
 
     let mut account = incident::account_rows(model, record, diagnosed);
     account.impact.extend(record.and_then(incidents::impact_text));
+    if let Some(incident) = diagnosed {
+        account.changes = message::changes(&incident.account);
+    }
 
     // A card normally shows only the first lines of evidence, and the incident's page has the rest. There are two
     // exceptions. In a list of conditions or safeguards, each line is a separate problem.
@@ -105,6 +108,9 @@ pub(super) fn findings(model: &PageModel, only_node: Option<&str>, empty_text: &
     notices.retain(|notice| {
         model.incidents.iter().all(|incident| !incident.finding.evidence.contains(&notice.text))
     });
+
+    notices
+        .extend(model.cooling(only_node).iter().map(|incident| Mark::new(Tone::Idle, incident.to_string())));
 
     // `empty_text` may say that all is well, which would be wrong next to a warning.
     let has_warning = notices.iter().any(|notice| notice.tone == Tone::Warn);

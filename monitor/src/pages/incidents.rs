@@ -40,6 +40,7 @@ pub(super) fn outcome(record: &IncidentRecord) -> Mark {
         IncidentOutcome::Ongoing => Mark::new(tone(record.severity), "ongoing"),
         IncidentOutcome::Repaired => Mark::new(Tone::Good, "repaired"),
         IncidentOutcome::SelfRepaired => Mark::new(Tone::Good, "repaired by the node"),
+        IncidentOutcome::Resolved if record.is_cooling => Mark::new(Tone::Idle, "cooling"),
         IncidentOutcome::Resolved => Mark::new(Tone::Idle, "resolved"),
     }
 }

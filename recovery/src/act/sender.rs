@@ -103,7 +103,7 @@ impl Senders {
         is_withheld: impl Fn(&Alert) -> bool,
         now_ms: u64,
     ) -> AlertChanges {
-        self.update_others(webhook, &published.other_states);
+        self.update_others(webhook, &published.others.states());
         self.own_state = published.state();
         self.is_halted = published.halted.is_some();
         self.own_id.clone_from(&published.check_in.id);
@@ -111,7 +111,7 @@ impl Senders {
         let unclosed = published.alerts.as_deref().unwrap_or_default();
         // A stalled daemon hears nobody, and knows nothing new.
         if !published.is_stalled {
-            self.follow_pages(outbox, &published.other_pages, unclosed);
+            self.follow_pages(outbox, &published.others.pages(), unclosed);
         }
 
         self.pages.note_news(unclosed, now_ms);

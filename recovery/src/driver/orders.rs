@@ -164,7 +164,7 @@ impl Driver {
     /// Whether another running daemon can start the node, and this one can't.
     fn is_guarded_elsewhere(&self, node: &String) -> bool {
         !self.actuators.startable_nodes().contains(node)
-            && self.shared.published.read().other_states.values().any(|state| state.guards.contains(node))
+            && self.shared.published.read().others.states().values().any(|state| state.guards.contains(node))
     }
 
     /// Carries out the orders to try again that other daemons have passed on.

@@ -15,6 +15,7 @@ pub mod incidents;
 pub mod members;
 pub mod monitor;
 pub mod observation;
+pub mod other_daemons;
 pub mod pods;
 pub mod recorded_look;
 pub mod relay;

@@ -1,16 +1,17 @@
 //! PURE. What a daemon may report while the link of its own host is cut, or loses packets.
 //!
 //! Its requests to the other hosts then time out. Healthy peers seem unreachable or hung, and a serving cluster seems to
-//! have no majority. So the daemon reports only its link, and calls the service unknown.
+//! have no majority. So the daemon reports only the link.
 //!
-//! Invariant: this holds only while the rest of the cluster looks sound. Either the monitor says so, or every member and a
-//! leader were heard within [`RELAPSE`], and nothing else may explain an outage, such as repeated elections.
+//! Invariant: it doubts an outage only while the rest of the cluster looks sound. Either the monitor says so, or every member
+//! and a leader were heard within [`RELAPSE`], and nothing else may explain an outage, such as repeated elections.
 
 use crate::observe::observation::Observation;
-use triage::evidence::cluster_view::NodeView;
+use triage::evidence::cluster_view::{NodeView, ServiceState};
 use triage::evidence::episode::RELAPSE;
 use triage::fault::cause::Property;
 use triage::ledger::{Claim, Ledger, Source};
+use triage::verdict::Verdict;
 use triage::{Cause, ClusterView, Detail, Finding, Severity};
 
 /// If the daemon looks through a broken link, removes the link's effects from `findings`, and returns the view to report.
@@ -27,7 +28,8 @@ pub(super) fn discount(
         .or_else(|| discount_loss(&observation.cluster, own_node, ledger, findings))
 }
 
-/// The daemon sees an outage, but the monitor sees a cluster that serves, and blames the link of `own_node`.
+/// The daemon sees an outage, and the monitor blames the network. Each daemon would blame the far ends of its own links,
+/// so the monitor's word says which nodes the fault is on.
 fn discount_cut(
     observation: &Observation,
     own_node: &String,
@@ -35,21 +37,34 @@ fn discount_cut(
 ) -> Option<ClusterView> {
     let view = &*observation.cluster;
     let monitor = observation.monitor.as_ref()?;
-    if !view.service.is_out() || !monitor.service.state.accepts_tasks() || monitor.service.intermittent {
+    if !view.service.is_out() || monitor.service.state == ServiceState::Unknown {
         return None;
     }
 
-    let is_own_link = |claim: &Claim| {
-        matches!(claim.cause, Cause::Partition | Cause::Unreachable | Cause::FaultyLink)
-            && claim.nodes.contains(own_node)
-    };
-    let claim = monitor.claims().into_iter().find(is_own_link)?;
+    let is_served = monitor.service.state.accepts_tasks() && !monitor.service.intermittent;
+    let claim = if is_served { claim_on_link_of(own_node, monitor) } else { claim_on_links_alone(monitor) }?;
     let effects = findings
-        .extract_if(.., |finding| finding.cause == Cause::FaultyLink || may_be_packet_loss(finding, view));
+        .extract_if(.., |finding| finding.cause.is_between_nodes() || may_be_packet_loss(finding, view));
     let since = effects.map(|finding| finding.since).min()?;
 
     findings.push(Finding::first_seen(claim.cause, claim.nodes, claim.evidence, since));
-    Some(view.with_outage_in_doubt())
+    Some(if is_served { view.with_outage_in_doubt() } else { view.clone() })
+}
+
+fn claim_on_link_of(node: &String, monitor: &Verdict) -> Option<Claim> {
+    monitor.claims().into_iter().find(|claim| {
+        matches!(claim.cause, Cause::Partition | Cause::Unreachable | Cause::FaultyLink)
+            && claim.nodes.contains(node)
+    })
+}
+
+/// The monitor's claim on the links between running nodes, unless it knows of anything else that can stop the service.
+fn claim_on_links_alone(monitor: &Verdict) -> Option<Claim> {
+    let mut claims = monitor.claims();
+    claims.retain(|claim| claim.cause.is(Property::Stops));
+
+    let [claim] = <[Claim; 1]>::try_from(claims).ok()?;
+    claim.cause.is_between_nodes().then_some(claim)
 }
 
 fn discount_loss(

@@ -90,6 +90,13 @@ fn a_daemon_that_sees_nothing_gives_no_all_clear() {
 }
 
 #[test]
+fn daemons_that_hear_each_other_only_through_the_monitor_send_one_page() {
+    let deaf = |observer| Upset { observer, seconds: 5..300, what: Disturbance::Deaf };
+    let script = disk_fills([1, 2, 3].map(deaf).into());
+    assert_eq!(messages(&script), ["d2 warning", "d2 critical", "d2 all-clear"]);
+}
+
+#[test]
 fn an_outage_long_after_the_last_one_pages_again_whoever_sent_the_first() {
     let sender_dies = Upset { observer: 2, seconds: 500..u64::MAX, what: Disturbance::Down };
     for upsets in [vec![], vec![sender_dies]] {

@@ -8,9 +8,10 @@ use recovery::act::outbox::Alert;
 use recovery::decide::Round;
 use recovery::observe::incidents::split_off_notices;
 use recovery::observe::observation::{NodeView, Observation};
+use recovery::observe::other_daemons::OtherDaemons;
 use recovery::status::PublishedStatus;
 use std::sync::Arc;
-use triage::evidence::cluster_view::ServiceState;
+use triage::evidence::cluster_view::{RunningDaemon, ServiceState};
 use triage::ledger::{Ledger, Role};
 use triage::{Cause, FaultKind, Severity};
 
@@ -188,41 +189,86 @@ fn a_lossy_link_hides_neither_a_long_silence_nor_another_cause() {
     }
 }
 
+/// The nodes and the severity of each page that the daemon of n1 sends while it reaches no other host. The monitor sees the
+/// service in `monitors_state`, and has these findings.
+fn pages_while_cut_off(
+    monitors_state: ServiceState,
+    findings: Vec<triage::Finding>,
+) -> Vec<(String, Severity)> {
+    let elsewhere = || NodeView { startable: false, ..silent() };
+    let own = crate::sample::reporting("n1", |report| report.status.role = api::cluster::Role::Follower);
+    let mut seen = look(1_000, [own, elsewhere(), elsewhere()]);
+    seen.findings = vec![found(Cause::Unreachable, &["n2", "n3"])];
+    Arc::make_mut(&mut seen.cluster).service.state = ServiceState::NotServing;
+
+    let healthy = look(1_000, ["n1", "n2", "n3"].map(well)).cluster;
+    let mut verdict = triage::verdict::Verdict::new(&healthy, &triage::diagnose(&healthy, findings));
+    verdict.service.state = monitors_state;
+    seen.monitor = Some(verdict);
+
+    let (mut daemon, mut ledger) = (Daemon::new(), Ledger::new(Role::Daemon, 1));
+    let mut alerts = Vec::new();
+    for second in 1..120 {
+        seen.at_ms = second * 1_000;
+        Arc::make_mut(&mut seen.cluster).at = Timestamp::from_second(second as i64).unwrap();
+        daemon.sees_and(&seen, |round, decision| {
+            alerts = recovery::reporting::report(&mut ledger, round, decision).alerts;
+        });
+    }
+    alerts.retain(Alert::is_due);
+    Vec::from_iter(alerts.into_iter().map(|alert| (alert.nodes.join("+"), alert.severity)))
+}
+
 #[test]
 fn a_daemon_that_is_cut_off_blames_its_own_link_while_the_monitor_sees_the_cluster_serve() {
-    let pages = |monitors_state, blamed: &str| {
-        let elsewhere = || NodeView { startable: false, ..silent() };
-        let own = crate::sample::reporting("n1", |report| report.status.role = api::cluster::Role::Follower);
-        let mut seen = look(1_000, [own, elsewhere(), elsewhere()]);
-        seen.findings = vec![found(Cause::Unreachable, &["n2", "n3"])];
-        Arc::make_mut(&mut seen.cluster).service.state = ServiceState::NotServing;
+    let pages = pages_while_cut_off(ServiceState::Serving, vec![found(Cause::Partition, &["n1"])]);
+    assert_eq!(pages, [("n1".to_owned(), Severity::Warning)]);
+}
 
-        let healthy = look(1_000, ["n1", "n2", "n3"].map(well)).cluster;
-        let mut verdict = triage::verdict::Verdict::new(
-            &healthy,
-            &triage::diagnose(&healthy, vec![found(Cause::Partition, &[blamed])]),
-        );
-        verdict.service.state = monitors_state;
+#[test]
+fn a_daemon_names_the_monitors_nodes_for_an_outage_that_the_links_alone_have_caused() {
+    for cause in [Cause::Partition, Cause::FaultyLink] {
+        let all_links = triage::Finding { severity: Severity::Critical, ..found(cause, &["n1", "n2", "n3"]) };
+        let pages = pages_while_cut_off(ServiceState::NotServing, vec![all_links]);
+        assert_eq!(pages, [("n1+n2+n3".to_owned(), Severity::Critical)], "{cause:?}");
+    }
+}
+
+#[test]
+fn an_older_check_in_of_another_daemon_never_replaces_a_newer_one() {
+    let mut others = OtherDaemons::default();
+    let mut pages_after_hearing = |at_ms, check_in: Option<(u64, usize)>| {
+        let mut seen = look(at_ms, all_well());
+        let mut verdict = triage::verdict::Verdict::new(&seen.cluster, &[]);
+        if let Some((age_ms, page_count)) = check_in {
+            let pages = vec![Default::default(); page_count];
+            verdict
+                .daemons
+                .insert("other".into(), RunningDaemon { age_ms, pages, ..RunningDaemon::default() });
+        }
         seen.monitor = Some(verdict);
 
-        let (mut daemon, mut ledger) = (Daemon::new(), Ledger::new(Role::Daemon, 1));
-        let mut alerts = Vec::new();
-        for second in 1..120 {
-            seen.at_ms = second * 1_000;
-            Arc::make_mut(&mut seen.cluster).at = Timestamp::from_second(second as i64).unwrap();
-            daemon.sees_and(&seen, |round, decision| {
-                alerts = recovery::reporting::report(&mut ledger, round, decision).alerts;
-            });
-        }
-        alerts.retain(Alert::is_due);
-        Vec::from_iter(alerts.into_iter().map(|alert| (alert.nodes.join("+"), alert.severity)))
+        others.note_round("own", &seen);
+        others.pages().get("other").map(Vec::len)
     };
 
-    assert_eq!(pages(ServiceState::Serving, "n1"), [("n1".to_owned(), Severity::Warning)]);
-    for (state, blamed) in
-        [(ServiceState::NotServing, "n1"), (ServiceState::Unknown, "n1"), (ServiceState::Serving, "n2")]
-    {
-        let pages = pages(state, blamed);
-        assert!(pages.iter().any(|(nodes, _)| nodes == "n2+n3"), "{state:?}, {blamed}: {pages:?}");
+    assert_eq!(pages_after_hearing(20_000, Some((500, 1))), Some(1));
+    assert_eq!(pages_after_hearing(21_000, Some((8_000, 0))), Some(1));
+    assert_eq!(pages_after_hearing(22_000, None), Some(1));
+    assert_eq!(pages_after_hearing(23_000, Some((500, 2))), Some(2));
+    assert_eq!(pages_after_hearing(33_000, None), None);
+}
+
+#[test]
+fn a_daemon_that_is_cut_off_reports_what_it_sees_unless_the_monitor_explains_it() {
+    let link = |node| found(Cause::Partition, &[node]);
+    for (state, findings) in [
+        (ServiceState::Unknown, vec![link("n1")]),
+        (ServiceState::Serving, vec![link("n2")]),
+        (ServiceState::NotServing, vec![link("n1"), found(Cause::Crashed, &["n2"])]),
+        (ServiceState::NotServing, vec![found(Cause::Unreachable, &["n1"])]),
+    ] {
+        let pages = pages_while_cut_off(state, findings.clone());
+        assert!(pages.iter().any(|(nodes, _)| nodes == "n2+n3"), "{state:?}, {findings:?}: {pages:?}");
     }
 }

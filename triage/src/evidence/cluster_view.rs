@@ -40,7 +40,7 @@ pub use client_address::BlockedAddress;
 pub(crate) use client_address::ClientAddress;
 pub use daemon_address::DaemonAddress;
 pub use daemon_facts::HeardDaemon;
-pub use daemons::DAEMON_SILENCE_MS;
+pub use daemons::{DAEMON_SILENCE_MS, RunningDaemon};
 pub use empty_starts::EmptyStart;
 pub use memory::{KnownCluster, Memory};
 pub(crate) use new_pods::{NewPods, SPREAD_SECONDS};

@@ -5,19 +5,20 @@ pub mod released;
 pub mod runbook;
 
 use crate::account::{Account, Incident, NextStep, Repair, RepairProgress};
-use crate::evidence::cluster_view::{ClusterView, ServiceHealth, ServiceState};
+use crate::evidence::cluster_view::{ClusterView, RunningDaemon, ServiceHealth, ServiceState};
 use crate::fault::cause::{Cause, Place};
 use crate::fault::finding::{Finding, Severity};
 use crate::ledger::Subject;
 use crate::ledger::{Claim, IncidentFacts, RepairState, Source};
 use crate::protection::Protection;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A command does not use the monitor's verdict if the monitor's last round is older than this.
 const MAX_AGE_MS: u64 = 10_000;
 
 /// The part of the monitor's `/api/incidents` that a command shows.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Verdict {
     pub service: ServiceHealth,
     /// The incidents, the gravest first.
@@ -31,6 +32,25 @@ pub struct Verdict {
     /// Whether the safeguards would work in a failure. A monitor of an earlier release does not send this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protection: Option<Protection>,
+    /// The incidents whose fault is gone, but may still return. Only the monitor has watched long enough to know them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cooling: Vec<CoolingIncident>,
+    /// The daemons that the monitor hears through the nodes. It relays them to daemons that can't hear each other.
+    #[serde(default, skip_serializing)]
+    pub daemons: BTreeMap<String, RunningDaemon>,
+}
+
+/// An incident that has ended, and that a relapse would reopen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CoolingIncident {
+    pub id: String,
+    pub title: String,
+}
+
+impl std::fmt::Display for CoolingIncident {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Cooling: “{}”. The fault is gone for now, and is resolved if it stays away.", self.title)
+    }
 }
 
 /// The monitor's `/api/incidents`: its verdict, and the fields that show whether the verdict is fresh and about this
@@ -52,7 +72,7 @@ pub struct MonitorAnswer {
     #[serde(default)]
     pub monitor_faults: Vec<String>,
     /// The monitor's `limits` that differ from the defaults. A monitor of an earlier release does not send this.
-    pub limits: Option<std::collections::BTreeMap<String, f64>>,
+    pub limits: Option<BTreeMap<String, f64>>,
 }
 
 impl MonitorAnswer {
@@ -169,6 +189,8 @@ impl Verdict {
             next_step: next_step(view, incidents),
             protection: Some(Protection::new(view, incidents)),
             paused: why_paused.map(|why| format!("Automatic repair is paused: {why}")),
+            cooling: Vec::new(),
+            daemons: BTreeMap::new(),
         }
     }
 

@@ -167,7 +167,8 @@ impl Monitor {
             }
         }
 
-        self.verdict = Some(Verdict::new(view, &Incident::describe_all(update.incidents, view)));
+        let verdict = Verdict::new(view, &Incident::describe_all(update.incidents, view));
+        self.verdict = Some(Verdict { daemons: view.running_daemons(), ..verdict });
         unclosed
     }
 
@@ -270,13 +271,15 @@ impl Site {
             return host.stop();
         }
 
-        let is_cut_off = disturbance.is_some();
+        let is_cut_off = disturbance == Some(Disturbance::CutOff);
         let mut observation = host.looks[usize::from(is_cut_off)].clone();
         observation.at_ms = time(second).as_millisecond() as u64;
-        if is_cut_off {
+        if disturbance.is_some() {
             Arc::make_mut(&mut observation.cluster).at = time(second);
         } else {
             observation.cluster = view.clone();
+        }
+        if !is_cut_off {
             observation.monitor.clone_from(&self.monitor.verdict);
             (observation.findings, observation.notices) = split_off_notices(script.findings(number, second));
         }

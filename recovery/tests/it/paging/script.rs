@@ -58,6 +58,8 @@ pub enum Disturbance {
     Down,
     /// The process reaches no node and no monitor, but still reaches the receivers.
     CutOff,
+    /// No node relays the other daemons' check-ins to it, but it reaches the monitor.
+    Deaf,
 }
 
 #[derive(Debug)]

@@ -1,11 +1,26 @@
 //! PURE. The recovery daemons, as the nodes have heard from them.
 
 use super::{ClusterView, Memory};
+use api::page::SentPage;
 use api::service::CheckIn;
 use api::witness::{DaemonState, HeldIncident};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A recovery daemon that has not checked in for this long is down.
 pub const DAEMON_SILENCE_MS: u64 = 10_000;
+
+/// What the other daemons need to know of a running daemon, so that only one of them sends each alert.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunningDaemon {
+    /// How long ago it checked in with this.
+    pub age_ms: u64,
+    pub state: DaemonState,
+    pub pages: Vec<SentPage>,
+    /// The id of its page for each incident. A daemon of release 0.4.0 lists nothing else of its pages.
+    pub alert_ids: BTreeMap<String, String>,
+}
 
 /// Why automatic repair is paused, according to the running daemons. While no node reports, the last reason is kept.
 pub(super) fn repair_pause(view: &ClusterView, memory: &Memory) -> Option<String> {
@@ -66,6 +81,23 @@ impl ClusterView {
             Some((contact.age_ms, node.witness.as_ref()?.daemons.get(&daemon.id)?))
         });
         states.min_by_key(|(age_ms, _)| *age_ms).map(|(_, state)| state)
+    }
+
+    /// The running daemons whose state is known, by their ids.
+    pub fn running_daemons(&self) -> BTreeMap<String, RunningDaemon> {
+        let mut running = BTreeMap::new();
+        for (daemon, age_ms) in self.daemons().into_iter().filter(|(_, age_ms)| *age_ms < DAEMON_SILENCE_MS) {
+            let Some(state) = self.state_of(daemon) else { continue };
+            let facts = self.daemon_facts(&daemon.id);
+            let heard = RunningDaemon {
+                age_ms,
+                state: state.clone(),
+                pages: facts.map(|facts| facts.pages.clone()).unwrap_or_default(),
+                alert_ids: facts.map(|facts| facts.alert_ids.clone()).unwrap_or_default(),
+            };
+            running.insert(daemon.id.clone(), heard);
+        }
+        running
     }
 
     /// Whether the daemon can see and start the node's process.
