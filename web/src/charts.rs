@@ -6,7 +6,7 @@
 //! - A *column* is a time at which the values were sampled. All charts of a page have the same columns.
 //! - A *shape* is a small symbol, such as a circle or a square, that is drawn at one point of a line. It tells the
 //!   lines apart without colour.
-//! - A *mark* shows an event. Its icon is in a *lane* above all charts, and a chart has at most a thin line for it.
+//! - A *mark* shows an event. Its icon is in a *lane* above each column of charts, and a chart has at most a thin line for it.
 //!
 //! Positions are percentages and text is never stretched, so one drawing is readable at every width. Nothing here
 //! needs a script. A chart also carries its times and values as attributes, from which `charts.js` shows the
@@ -156,11 +156,6 @@ impl Charts {
     /// One lane for each kind of mark, and one for the outages.
     fn lane_count(&self) -> usize {
         self.marks.len() + usize::from(!self.outages.is_empty())
-    }
-
-    /// The ticks below the lanes. The lanes' names leave less room than a chart has on a phone, so they get at most four.
-    fn lane_ticks(&self) -> Vec<&Tick> {
-        self.ticks.iter().step_by(self.ticks.len().div_ceil(4).max(1)).collect()
     }
 
     fn column_times(&self) -> String {

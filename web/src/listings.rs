@@ -69,9 +69,11 @@ pub struct TaskRow {
     pub kind: String,
     /// A short description of what the task does.
     pub what: String,
+    /// The number of the task's run, if it is part of one.
+    pub run: Option<u64>,
     /// How many attempts were made, and how many are allowed.
     pub attempts: String,
-    /// The name of the task's worker, and the address of the list of that worker's tasks.
+    /// The name of the task's worker, and the address of that worker's page.
     pub worker: Option<(String, String)>,
     /// When the task was submitted.
     pub created: Moment,
@@ -153,6 +155,8 @@ pub struct LogRow {
     pub level: Mark,
     pub node: String,
     pub href: String,
+    /// The other nodes that have written the same line at about the same time.
+    pub other_nodes: Vec<String>,
     /// The phase of the repair, if a recovery daemon wrote the line; otherwise empty.
     pub phase: String,
     pub message: String,

@@ -61,7 +61,7 @@
 
   /** A row for each icon near the cursor. */
   const eventRows = () => {
-    const icons = [...document.querySelectorAll(".event-lanes [data-at]")];
+    const icons = [...document.querySelectorAll(".chart:first-child .event-lanes [data-at]")];
 
     return icons
       .filter((icon) => Math.abs(icon.dataset.at - cursor.at) <= NEAR_PERCENT)

@@ -197,6 +197,7 @@ test("lists are filtered by their addresses, and empty ones say why", async () =
   const states = () => page.$$eval("#tasks td[data-label=State] .mark", (all) => all.map((e) => e.textContent.slice(2).trim()));
   await Promise.all([page.waitForNavigation(), page.click("#tasks .choices a[href*='status=failed']")]);
   assert.ok((await states()).length > 0 && (await states()).every((state) => state === "failed"), `${await states()}`);
+  await page.click(".filter-box > summary");
   await page.type("input[name=type]", "nobody-has-this");
   await Promise.all([page.waitForNavigation(), page.click("form[action='/tasks'] button")]);
   assert.equal(new URL(page.url()).search, "?status=failed&type=nobody-has-this&worker=&limit=50");

@@ -11,7 +11,7 @@ use triage::evidence::daemon_api::AuditRecord;
 
 /// The most lines that are stored per period.
 const BUDGET_LINES: usize = 1_000;
-/// The part of the budget that only warnings and errors may use.
+/// The part of the budget that only warnings, errors and the daemon's lines may use.
 const RESERVED_LINES: usize = 400;
 /// A period ends after this time, and whenever an incident begins or ends.
 const PERIOD: SignedDuration = SignedDuration::from_mins(10);
@@ -58,7 +58,8 @@ impl LogCapture {
 
         let mut selected = Vec::new();
         for node_line in daemon_lines.into_iter().chain(lines) {
-            let reserved = if node_line.line.level == "INFO" { RESERVED_LINES } else { 0 };
+            let is_routine = node_line.line.level == "INFO" && node_line.node != DAEMON_LOG;
+            let reserved = if is_routine { RESERVED_LINES } else { 0 };
             if self.stored_lines + reserved < BUDGET_LINES {
                 self.stored_lines += 1;
                 selected.push(bounded(node_line));
@@ -70,11 +71,13 @@ impl LogCapture {
 
 /// A record of the daemon's audit as a line of its log.
 fn as_line(record: &AuditRecord) -> Option<NodeLine> {
-    let level = match record.phase.as_str() {
-        "needs_person" => "ERROR",
-        "intent" | "outcome" | "brake" | "acknowledged" => "WARN",
+    let level = match (record.phase.as_str(), record.outcome.as_str()) {
+        ("needs_person", _) => "ERROR",
+        ("outcome", "failed" | "interrupted") | ("seen" | "brake" | "acknowledged", _) => "WARN",
         _ => "INFO",
     };
+    // The audit files alerts under the phase `config`, which earlier releases can read.
+    let target = if record.alert.is_some() { "alert" } else { &record.phase };
     let fields = [
         ("nodes", &record.nodes.join(",")),
         ("cause", &record.cause),
@@ -89,7 +92,7 @@ fn as_line(record: &AuditRecord) -> Option<NodeLine> {
         seq: BuildHasherDefault::<DefaultHasher>::default().hash_one((&record.id, &record.phase)) >> 40,
         at: record.time()?,
         level: level.into(),
-        target: record.phase.clone(),
+        target: target.to_owned(),
         message: record.detail.clone(),
         fields: fields.map(|(name, value)| (name.to_owned(), value.clone())).collect(),
     };
@@ -107,4 +110,26 @@ fn bounded(mut node_line: NodeLine) -> NodeLine {
         .map(|(key, value)| (key.clone(), one_line(value, LINE_CHARS)))
         .collect();
     node_line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_what_has_gone_wrong_is_a_warning_and_an_alert_is_called_one() {
+        let level_and_label = |mut record: serde_json::Value| {
+            record["at"] = json!(Timestamp::UNIX_EPOCH);
+            let line = as_line(&AuditRecord::read(&record)).unwrap().line;
+            format!("{} {}", line.level, line.target)
+        };
+
+        assert_eq!(level_and_label(json!({"phase": "seen"})), "WARN seen");
+        assert_eq!(level_and_label(json!({"phase": "outcome", "outcome": "repaired"})), "INFO outcome");
+        assert_eq!(level_and_label(json!({"phase": "outcome", "outcome": "failed"})), "WARN outcome");
+
+        let alert = json!({"kind": "deadlock", "nodes": [], "event": "any"});
+        assert_eq!(level_and_label(json!({"phase": "config", "alert": alert})), "INFO alert");
+    }
 }

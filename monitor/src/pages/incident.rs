@@ -383,6 +383,6 @@ pub fn page(
             AccountRows { runbook: Some(help::runbook_of_record(record)), ..rows }
         },
         charts: charts::of_incident(model, &report.record, range, past),
-        logs: report.logs.iter().map(|kept| logs::row(model, &kept.node, &kept.line)).collect(),
+        logs: logs::rows(model, report.logs.iter().map(|kept| (kept.node.as_str(), &kept.line))),
     }
 }

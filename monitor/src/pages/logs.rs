@@ -5,9 +5,11 @@
 
 use super::format::{exact_moment, moment, query};
 use super::tasks::task_href;
+use super::workers::worker_href;
 use super::{PageModel, Range, node_href};
 use crate::incidents::{DAEMON_LOG, MONITOR_LOG, NodeLine};
 use api::cluster::{LogLine, LogLines};
+use jiff::SignedDuration;
 use program::percent_encode;
 use std::cmp::Reverse;
 use triage::evidence::report::shorten;
@@ -32,6 +34,10 @@ const ROW_MARKUP_BYTES: usize = 300;
 const FIELD_MARKUP_BYTES: usize = 50;
 /// The most fields that are shown per line.
 const SHOWN_FIELDS: usize = 24;
+/// Nodes that write the same line within this time have logged one event of the cluster.
+const SAME_EVENT_WITHIN: SignedDuration = SignedDuration::from_secs(2);
+/// How many rows back such a line is looked for, which bounds the work for a burst of lines.
+const MAX_COMPARED_ROWS: usize = 50;
 /// The lines of some libraries name their module and source file in fields with this prefix.
 const SOURCE_FIELD_PREFIX: &str = "log.";
 
@@ -149,11 +155,12 @@ pub fn text_file(wanted: &LogQuery, sources: &[NodeLines]) -> String {
 
 pub fn logs_page(model: &PageModel, wanted: &LogQuery, sources: &[NodeLines]) -> LogsPage {
     let lines = matching(wanted, sources);
-    let newest = lines.iter().take(wanted.limit).map(|(node, line)| row(model, node, line));
-    let rows = rows_within(newest, PAGE_BYTES);
+    let newest = &lines[..lines.len().min(wanted.limit)];
+    let rows = rows_within(self::rows(model, newest.iter().copied()).into_iter(), PAGE_BYTES);
+    let shown_count = rows.iter().map(|row| 1 + row.other_nodes.len()).sum();
 
-    let mut text = source_text(wanted, sources, rows.len(), lines.len());
-    if rows.len() < lines.len().min(wanted.limit) {
+    let mut text = source_text(wanted, sources, shown_count, lines.len());
+    if shown_count < newest.len() {
         text += " No more fit on a page, but the download has more.";
     }
     let source = Source { text, missing: missing_lines(model, sources) };
@@ -186,6 +193,7 @@ pub(super) fn rows_within(rows: impl Iterator<Item = LogRow>, most_bytes: usize)
     let mut bytes = 0;
     let fits = |row: &LogRow| {
         bytes += ROW_MARKUP_BYTES + row.key.len() + row.node.len() + row.href.len() + row.message.len();
+        bytes += row.other_nodes.iter().map(String::len).sum::<usize>();
         for (name, value, href) in &row.fields {
             bytes += FIELD_MARKUP_BYTES + name.len() + value.len() + href.len();
         }
@@ -271,7 +279,33 @@ fn nodes(model: &PageModel, wanted: &LogQuery) -> Vec<Entry> {
     entries
 }
 
-pub(super) fn row(model: &PageModel, node: &str, line: &LogLine) -> LogRow {
+/// The rows for these lines, which are sorted by time in either direction. An event that several nodes have logged is one row.
+pub(super) fn rows<'a>(
+    model: &PageModel,
+    lines: impl Iterator<Item = (&'a str, &'a LogLine)>,
+) -> Vec<LogRow> {
+    let mut rows: Vec<(LogRow, &LogLine)> = Vec::new();
+    for (node, line) in lines {
+        let is_close = |earlier: &LogLine| line.at.duration_since(earlier.at).abs() <= SAME_EVENT_WITHIN;
+        let close_rows = rows.iter_mut().rev().take_while(|(_, earlier)| is_close(earlier));
+        let same_event = close_rows.take(MAX_COMPARED_ROWS).find(|(row, earlier)| {
+            let has_node = row.node == node || row.other_nodes.iter().any(|other| other == node);
+            !has_node && says_the_same(line, earlier)
+        });
+
+        match same_event {
+            Some((row, _)) => row.other_nodes.push(node.to_owned()),
+            None => rows.push((row(model, node, line), line)),
+        }
+    }
+    rows.into_iter().map(|(row, _)| row).collect()
+}
+
+fn says_the_same(one: &LogLine, other: &LogLine) -> bool {
+    one.level == other.level && one.message == other.message && one.fields == other.fields
+}
+
+fn row(model: &PageModel, node: &str, line: &LogLine) -> LogRow {
     let tone = match line.level.as_str() {
         "ERROR" => Tone::Bad,
         "WARN" => Tone::Warn,
@@ -281,7 +315,7 @@ pub(super) fn row(model: &PageModel, node: &str, line: &LogLine) -> LogRow {
         "task_id" => task_href(value),
         "incident" => format!("/incidents/{}", percent_encode(value)),
         "node" | "peer" | "leader" if model.view.node(value).is_some() => node_href(value),
-        "worker_id" => format!("/tasks{}", query(&[("worker", value)])),
+        "worker_id" => worker_href(value),
         _ => String::new(),
     };
 
@@ -293,6 +327,7 @@ pub(super) fn row(model: &PageModel, node: &str, line: &LogLine) -> LogRow {
         at: exact_moment(line.at, model.view.at),
         level: Mark::new(tone, line.level.to_lowercase()),
         node: node.to_owned(),
+        other_nodes: Vec::new(),
         href: match node {
             DAEMON_LOG | MONITOR_LOG => format!("/logs{}", query(&[("node", node)])),
             _ => node_href(node),

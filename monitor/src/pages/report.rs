@@ -115,7 +115,7 @@ fn whole_report(model: &PageModel, sources: &Sources) -> ReportPage {
         actions: sources.actions.iter().map(|entry| incident::timeline_row(entry, now)).collect(),
         changes: changes.map(|entry| incident::timeline_row(entry, now)).collect(),
         events: period.events.iter().map(|event| event_row(event, now)).collect(),
-        logs: period.lines.iter().map(|kept| logs::row(model, &kept.node, &kept.line)).collect(),
+        logs: logs::rows(model, period.lines.iter().map(|kept| (kept.node.as_str(), &kept.line))),
         now: None,
     }
 }

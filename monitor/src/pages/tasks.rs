@@ -11,6 +11,7 @@ use super::format::{counted, grouped, moment, query, without_middle};
 use super::json_text::{outline, take_logs};
 use super::output::output;
 use super::runs::run_href;
+use super::workers::worker_href;
 use super::{PageModel, words};
 use api::run::{BatchResult, TESTS, TestBatch, TestResult};
 use api::task::{Attempt, AttemptOutcome, CommandConfig, CommandLine, CommandOutput, TaskRecord, TaskState};
@@ -28,11 +29,6 @@ const SHOWN_ATTEMPTS: usize = 100;
 
 pub(super) fn task_href(id: &str) -> String {
     format!("/tasks/{}", percent_encode(id))
-}
-
-/// The address of the list of a worker's tasks.
-fn worker_href(worker: &str) -> String {
-    format!("/tasks{}", query(&[("worker", worker)]))
 }
 
 pub(super) fn state_mark(state: TaskState) -> Mark {
@@ -54,6 +50,7 @@ pub(super) fn task_rows(model: &PageModel, tasks: &[TaskRecord]) -> Vec<TaskRow>
         state: state_mark(task.state),
         kind: shorten(&task.kind, 60),
         what: description(task),
+        run: task.run,
         attempts: attempts_used(task),
         worker: task.worker_id.as_ref().map(|worker| (shorten(worker, 60), worker_href(worker))),
         created: moment(task.created_at, model.view.at),

@@ -191,6 +191,31 @@ fn a_task_that_is_not_there_says_why() {
 }
 
 #[test]
+fn an_event_that_every_node_has_logged_is_one_row() {
+    let line = |second, leader: &str| LogLine {
+        seq: 1,
+        at: jiff::Timestamp::from_second(second).unwrap(),
+        level: "INFO".into(),
+        target: String::new(),
+        message: "a new leader".into(),
+        fields: [("leader".to_owned(), leader.to_owned())].into(),
+    };
+    let lines = [
+        ("node-1", line(10, "a")),
+        ("node-2", line(10, "b")),
+        ("node-3", line(11, "a")),
+        ("node-1", line(11, "a")),
+        ("node-2", line(20, "a")),
+    ];
+
+    let rows = logs::rows(&seen(), lines.iter().map(|(node, line)| (*node, line)));
+
+    let sources =
+        Vec::from_iter(rows.into_iter().map(|row| [vec![row.node], row.other_nodes].concat().join("+")));
+    assert_eq!(sources, ["node-1+node-3", "node-2", "node-1", "node-2"]);
+}
+
+#[test]
 fn log_lines_are_merged_by_time_and_filtered() {
     let line = |seq, at: &str, message: &str| LogLine {
         seq,

@@ -24,6 +24,10 @@ use web::workers::{WorkerPage, Workers, WorkersPage};
 /// How many workers one page of the list has.
 const PAGE_ROWS: usize = 50;
 
+pub(super) fn worker_href(id: &str) -> String {
+    format!("/workers/{}", program::percent_encode(id))
+}
+
 /// What the address of the Workers page asks for.
 #[derive(Debug, Clone)]
 pub struct WorkerQuery {

@@ -2,6 +2,7 @@
 //!
 //! A *hold* takes a worker out of service until the worker is *released*. An operator or the cluster itself sets it.
 
+use super::worker_href;
 use crate::pages::format::{grouped, moment, percent_of};
 use crate::pages::{PageModel, button};
 use api::outcome::RecentOutcomes;
@@ -28,11 +29,7 @@ pub(super) fn in_list(model: &PageModel, worker: &ListedWorker<'_>) -> WorkerRow
 }
 
 pub(super) fn in_full(model: &PageModel, worker: &ListedWorker<'_>) -> WorkerRow {
-    row(model, worker, &IN_FULL, &href(worker.record))
-}
-
-fn href(worker: &WorkerRecord) -> String {
-    format!("/workers/{}", program::percent_encode(&worker.worker_id))
+    row(model, worker, &IN_FULL, &worker_href(&worker.record.worker_id))
 }
 
 fn mark(worker: &ListedWorker<'_>, has_leader: bool) -> Mark {
@@ -125,7 +122,7 @@ fn row(model: &PageModel, worker: &ListedWorker<'_>, detail: &Detail, back: &str
 
     WorkerRow {
         id: shorten(&record.worker_id, 120),
-        href: href(record),
+        href: worker_href(&record.worker_id),
         state: mark(worker, model.view.leader.is_some()),
         slots: format!("{} of {}", record.running, record.slots),
         percent: percent_of(u64::from(record.running), u64::from(record.slots)),
