@@ -12,6 +12,7 @@ testbed() { # builds, then becomes the testbed
 bench() {
     case "${1:-}" in
         history) testbed history bench "${@:2}" ;;
+        page) exec python3 -B scripts/measurements.py "${@:2}" ;;
         files)
             setup
             build_programs release

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from . import calibration, costs, load, pages, planning
-from .report import Report
+from .report import HEADER, Report
 from .trial import Trial
 from .waiting import Failure
 
@@ -87,7 +87,7 @@ def play(name: str, trial: Trial) -> None:
     except (Failure, OSError, ZeroDivisionError, SystemExit) as error:
         # `Site.run` raises SystemExit if the cluster does not start or stop.
         trial.report.fail(str(error))
-    trial.report.say(f"took {time.monotonic() - began:.0f} s")
+    print(f"{name} took {time.monotonic() - began:.0f} s", flush=True)
 
 
 def measure(name: str, options: argparse.Namespace) -> bool:
@@ -117,7 +117,8 @@ def main() -> int:
 
     prepare_process(options.in_own_network)
     print(f"programs {options.programs}, baseline {options.baseline or 'none'}, scale {options.scale:g}")
-    print(f"{os.cpu_count()} processors, load {os.getloadavg()[0]:.1f}", flush=True)
+    print(f"{os.cpu_count()} processors, load {os.getloadavg()[0]:.1f}")
+    print(HEADER, flush=True)
 
     names = options.scenarios or [scenario.__name__ for scenario in AIMS]
     missed = [name for name in names if not measure(name, options)]

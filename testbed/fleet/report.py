@@ -3,6 +3,9 @@
 import statistics
 from dataclasses import dataclass, field
 
+# The head of the table to which each report adds its rows.
+HEADER = "| Scenario   | Build    | Aim    | Result |\n|---|---|---|---|"
+
 
 @dataclass
 class Samples:
@@ -29,7 +32,7 @@ class Report:
         self.samples: dict[str, Samples] = {}
 
     def say(self, text: str, verdict: str = "") -> None:
-        print(f"{self.scenario:<12}{self.build:<10}{verdict:<8}{text}", flush=True)
+        print(f"| {self.scenario:<10} | {self.build:<8} | {verdict:<6} | {' '.join(text.split())} |", flush=True)
 
     def fail(self, reason: str) -> None:
         self.is_good = False

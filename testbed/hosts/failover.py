@@ -15,9 +15,9 @@ from .injectors import INJECTORS
 
 FAULTS = "process frozen", "host dead"
 WAITS = {
-    "submit": "submit --wait of one line takes",
-    "test": "a running holdfast test, whose last test ends then, exits after",
-    "worker": "the longest pause of a busy worker is",
+    "submit": "One short command with `holdfast submit --wait`",
+    "test": "From a run's last test until `holdfast test` exits",
+    "worker": "A busy worker's longest time without starting a task",
 }
 REPORT = '<testsuite><testcase name="last"/></testsuite>'
 
@@ -81,9 +81,10 @@ def trial(layout: Layout, fault: str, programs: Programs, folder: Path) -> dict[
 
 
 def print_medians(results: list[dict[str, Any]]) -> None:
+    print("| The leader's fault | Wait | Median | Longest | Trials |\n|---|---|---|---|---|")
     for case in "no fault", *FAULTS:
         trials = [result[case] for result in results if case in result]
         for key, words in WAITS.items() if trials else []:
             times = [one[key] for one in trials]
             median = statistics.median(times)
-            print(f"{case}: {words} {median:.2f} s (median of {len(times)}; at most {max(times):.2f} s)")
+            print(f"| {case} | {words} | {median:.2f} s | {max(times):.2f} s | {len(times)} |")

@@ -155,9 +155,10 @@ def many_files(options: argparse.Namespace, folder: Path) -> None:
                 for name, seconds in one_round(site, home / str(count), bare_project).items():
                     rounds[count, name].append(seconds)
 
+    print("| Files | Case | Median | Range |\n|---|---|---|---|")
     for (count, name), all_seconds in rounds.items():
         spread = f"{min(all_seconds):.2f} to {max(all_seconds):.2f}"
-        print(f"{count:>7} files  {name:<52}{statistics.median(all_seconds):6.2f} s  ({spread})")
+        print(f"| {count:>7,} | {name:<49} | {statistics.median(all_seconds):.2f} s | {spread} |")
 
 
 def large_tree(options: argparse.Namespace, folder: Path) -> None:
@@ -180,10 +181,12 @@ def large_tree(options: argparse.Namespace, folder: Path) -> None:
         site.run("test", "command", "--list", tests, "--run", meet + "; : {tests}", cwd=project)
 
         growth = [peak - before for peak, before in zip(site.node_memory_mib("VmHWM"), memory_before, strict=True)]
-        print(f"{options.large_mib} MiB to {options.workers} workers: {time.time() - began:.0f} s")
-        print(f"  terms before and after: {terms}, {site.terms()}")
-        print(f"  growth of the nodes' memory: {growth} MiB")
-        print(f"  incidents: {json.dumps(site.get(10, '/api/incidents')['incidents'])}")
+        incidents = [incident["summary"] for incident in site.get(10, "/api/incidents")["incidents"]]
+        print(f"| {options.large_mib} MiB to {options.workers} workers | Result |\n|---|---|")
+        print(f"| Time | {time.time() - began:.0f} s |")
+        print(f"| The nodes' terms, before and after | {terms}, {site.terms()} |")
+        print(f"| Growth of the nodes' memory | {growth} MiB |")
+        print(f"| Open incidents | {'; '.join(incidents) or 'none'} |")
 
 
 def main() -> None:

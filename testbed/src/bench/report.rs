@@ -270,18 +270,18 @@ impl Report {
         let mut table = Table::new();
         table.load_style(presets::ASCII_MARKDOWN);
         table.set_header([
-            "what",
-            "of",
-            "clients",
-            "a second",
-            "(min to max)",
+            "Case",
+            "Server",
+            "Clients",
+            "Per second",
+            "Range",
             "p50 ms",
             "p99 ms",
-            "CPU us",
-            "+ generator",
-            "switches",
-            "x HTTP limit",
-            "x etcd",
+            "CPU µs",
+            "Client's µs",
+            "Switches",
+            "× HTTP limit",
+            "× etcd",
         ]);
         let ratio = |value: Option<f64>| value.map(|r| format!("{r:.2}")).unwrap_or_default();
         for series in &self.series {
@@ -306,7 +306,7 @@ impl Report {
     fn others(&self) -> Table {
         let mut table = Table::new();
         table.load_style(presets::ASCII_MARKDOWN);
-        table.set_header(["what", "of", "median", "min", "max", "", "times"]);
+        table.set_header(["Figure", "Of", "Median", "Least", "Greatest", "Unit", "Samples"]);
         for figure in &self.figures {
             let digits = |value: f64| {
                 if value.abs() >= 100.0 { format!("{value:.0}") } else { format!("{value:.2}") }

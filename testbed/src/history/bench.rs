@@ -61,6 +61,7 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
     let bench = Bench { client: product.client()?, product, workload, failed: RefCell::default() };
     let layout = bench.product.layout();
     println!("{} tasks in {}; monitor: {}", workload.tasks, layout.data.display(), layout.monitor_url("/"));
+    println!("| {:?}, {} tasks | Result |\n|---|---|", arguments.profile, workload.tasks);
     tokio::select! {
         measured = bench.measure(&arguments) => measured?,
         signal = signals.recv() => return Err(Error::Interrupted(signal)),
@@ -124,7 +125,7 @@ impl Bench {
             self.failed.borrow_mut().push(name.to_owned());
             format!("FAILED: {error}")
         });
-        println!("{name:<32} {text}");
+        println!("| {name:<32} | {} |", text.replace('\n', " "));
     }
 
     /// Runs a step, and prints its duration and the peak memory of each node's process so far.
@@ -186,7 +187,7 @@ impl Bench {
         let mut text = format!("{elections} elections, {} incidents", incidents.len());
         for incident in incidents.iter().rev() {
             let field = |key| incident[key].as_str().unwrap_or("open");
-            text += &format!("\n    {} ({}, {})", field("title"), field("severity"), field("outcome"));
+            text += &format!("; {} ({}, {})", field("title"), field("severity"), field("outcome"));
         }
         Ok((elections + incidents.len() as u64, text))
     }

@@ -30,6 +30,7 @@ mod kills;
 mod leadership;
 mod lessons;
 mod local_stack;
+mod measurements;
 mod members;
 mod metric_names;
 mod metrics;
