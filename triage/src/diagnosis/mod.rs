@@ -162,10 +162,7 @@ fn absorb(joined: &mut Finding, next: &mut Finding) {
         attribution::name_node(&mut next.evidence, &next.nodes);
     }
 
-    joined.nodes.append(&mut next.nodes);
-    joined.nodes.sort();
-    joined.nodes.dedup();
-
+    joined.add_nodes(&next.nodes);
     joined.detail.join(&next.detail);
     joined.evidence.append(&mut next.evidence);
     joined.look_at.append(&mut next.look_at);

@@ -272,6 +272,13 @@ impl Finding {
         self.nodes.iter().any(|named| named == node)
     }
 
+    /// Adds these nodes to the finding's, which are sorted afterwards.
+    pub(crate) fn add_nodes(&mut self, nodes: &[String]) {
+        self.nodes.extend_from_slice(nodes);
+        self.nodes.sort();
+        self.nodes.dedup();
+    }
+
     /// The same finding with this detail.
     #[must_use]
     pub fn with_detail(self, detail: Detail) -> Self {

@@ -166,6 +166,10 @@ impl Ledger {
                 continue;
             };
             first.severity = first.severity.max(cause.severity);
+            // Other links may have failed for a reason of their own, and only a new node is news to people.
+            if first.cause.is_between_nodes() && cause.cause.is_between_nodes() {
+                first.add_nodes(&cause.nodes);
+            }
             attribution::name_node(&mut cause.evidence, &cause.nodes);
             its_symptoms.extend(cause.evidence.into_iter().take(1).chain(symptoms));
         }

@@ -164,6 +164,11 @@ impl Life {
         self.is_closed
     }
 
+    /// Since when every round has shown the incident as critical.
+    pub fn critical_since(&self) -> Option<Timestamp> {
+        self.critical_since
+    }
+
     pub fn has_fired(&self) -> bool {
         self.has_fired
     }

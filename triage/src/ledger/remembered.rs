@@ -1,7 +1,7 @@
 //! Keeps an incident shown while its fault pauses, or while the evidence for it can't get through.
 
 use super::entry::{Detection, Entry};
-use super::signal::Signal;
+use super::key::Subject;
 use crate::diagnosis::stops_service;
 use crate::evidence::cluster_view::{ClusterView, Hearing, NodeView};
 use crate::evidence::report::{ScrapeFailure, seconds_between};
@@ -34,7 +34,7 @@ impl Entry {
         let is_unchallenged = || !detected.iter().any(|found| self.gives_way_to(found, view));
         let why = if may_persist && is_unchallenged() {
             finding.severity = finding.severity.min(Severity::Warning);
-            "it comes and goes"
+            "as last seen; it comes and goes"
         } else if self.is_disk_unmeasured(detection, view) && is_unchallenged() {
             "as last seen; there is still no leader"
         } else if matches!(finding.cause, Cause::DiskFull | Cause::DiskLow) {
@@ -50,21 +50,20 @@ impl Entry {
         Some(Finding { evidence: vec![format!("{} ({why})", detection.evidence)], ..finding })
     }
 
-    /// Adds the nodes that the incident has named so far, while bad links keep the service down. Which of those links carry
-    /// a packet in one round is chance, and a change of nodes would be news to people.
+    /// While bad links keep the service down, adds the nodes that the incident has named during this outage. Which of those
+    /// links carry a packet in one round is chance, and a change of nodes would be news to people.
     pub(super) fn keep_nodes_of_outage(&self, finding: &mut Finding, view: &ClusterView) {
-        let continues_outage =
-            self.is_shown() && self.finding.severity == Severity::Critical && stops_service(finding, view);
-        if !continues_outage || !finding.cause.is_between_nodes() || finding.nodes.is_empty() {
+        let Some(outage_began_at) = self.life.critical_since() else { return };
+        if !finding.cause.is_between_nodes() || finding.nodes.is_empty() || !stops_service(finding, view) {
             return;
         }
 
-        let held = self.signals.iter().filter(|signal| !signal.is_released()).map(Signal::subject);
-        let of_links = held.filter(|subject| subject.cause.is_between_nodes());
-        finding.nodes.extend(of_links.flat_map(|subject| subject.nodes.to_vec()));
-        finding.nodes.retain(|node| !view.non_members.contains(node));
-        finding.nodes.sort();
-        finding.nodes.dedup();
+        for signal in self.signals.iter().filter(|signal| signal.is_shown_since(outage_began_at)) {
+            let Subject { cause, nodes, .. } = signal.subject();
+            if cause.is_between_nodes() && !nodes.iter().any(|node| view.non_members.contains(node)) {
+                finding.add_nodes(nodes);
+            }
+        }
     }
 
     /// Whether `found` is only one of the links of this incident's node, which is known to lose packets. Such a finding

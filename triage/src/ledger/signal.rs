@@ -83,6 +83,10 @@ impl Signal {
         self.shown_at == at
     }
 
+    pub(super) fn is_shown_since(&self, at: Timestamp) -> bool {
+        self.shown_at >= at
+    }
+
     /// What the round's `detected` findings and its view say of the signal. The diagnosis may have folded its finding
     /// into another incident, which is not its end.
     ///

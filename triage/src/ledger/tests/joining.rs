@@ -140,18 +140,23 @@ fn a_fault_between_the_nodes_is_one_incident_whichever_links_show_it() {
 
     assert_eq!(Vec::from_iter(incidents.iter().map(|incident| &incident.id)), [&id]);
     assert_eq!(incidents[0].finding.nodes, ["node-1"]);
+
+    let both = book.rounds(1, &[(FaultyLink, "node-3"), (Partition, "node-1")]).incidents;
+    assert_eq!(both[0].finding.nodes, ["node-1", "node-3"], "neither hides the other's node");
 }
 
 #[test]
 fn bad_links_keep_their_nodes_for_as_long_as_they_stop_the_service() {
     let mut book = Book::new(Role::Monitor);
-    let serving = std::mem::replace(&mut book.view, outage());
+    book.rounds(1, &[(Partition, "node-1")]);
+    let outage = ClusterView { at: book.view.at, ..outage() };
+    let serving = std::mem::replace(&mut book.view, outage);
     let named =
         |book: &mut Book, cause, node| book.rounds(1, &[(cause, node)]).incidents.remove(0).finding.nodes;
 
-    book.rounds(1, &[(Partition, "node-1"), (Partition, "node-3")]);
-    assert_eq!(named(&mut book, FaultyLink, "node-3"), ["node-1", "node-3"]);
-    assert_eq!(named(&mut book, Partition, "node-1"), ["node-1", "node-3"]);
+    book.rounds(1, &[(Partition, "node-2"), (Partition, "node-3")]);
+    assert_eq!(named(&mut book, FaultyLink, "node-2"), ["node-2", "node-3"]);
+    assert_eq!(named(&mut book, Partition, "node-2"), ["node-2", "node-3"]);
 
     book.view = ClusterView { at: book.view.at, ..serving };
     assert_eq!(named(&mut book, Partition, "node-3"), ["node-3"]);
