@@ -5,6 +5,9 @@
 //! knows most. The lowest id breaks a tie. A daemon that can't reach the webhook keeps its turn, but the next daemon
 //! sends too, because its own path to the webhook may work.
 //!
+//! Invariant: daemons don't wait for each other for ever. Two that blame each other's hosts would each go second, so after
+//! [`HOSTS_TURN_MS`] only the ids count among those that ask for an operator.
+//!
 //! Each daemon tells the others its [`DaemonState`]. That lists the incidents that the daemon has *confirmed*, and those
 //! that it only *suspects*. Daemons compare incidents by their [`Subject`], which is the cause and the affected nodes.
 
@@ -17,6 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use triage::Cause;
 use triage::fault::finding::overlap;
 use triage::ledger::Subject;
+
+/// For how long an alert that needs an operator is left to the daemon on the affected host. That covers the daemon's own
+/// wait before it alerts, and its tries before it hands over.
+const HOSTS_TURN_MS: u64 = 30_000;
 
 /// Whose turn it is to send an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,10 +75,10 @@ struct Priority<'a> {
 }
 
 impl<'a> Priority<'a> {
-    fn of(id: &'a str, state: &DaemonState, subject: Subject<'_>) -> Self {
+    fn of(id: &'a str, state: &DaemonState, subject: Subject<'_>, do_hosts_count: bool) -> Self {
         Priority {
             has_sent: has_sent(state, subject),
-            is_preferred: is_preferred(state, subject),
+            is_preferred: do_hosts_count && is_preferred(state, subject),
             id: Reverse(id),
         }
     }
@@ -89,6 +96,8 @@ pub struct Senders {
     /// The other daemons that share the webhook, by id.
     others: BTreeMap<String, DaemonState>,
     pages: SharedPages,
+    /// The time of the last update of the outbox.
+    now_ms: u64,
 }
 
 impl Senders {
@@ -104,6 +113,7 @@ impl Senders {
         now_ms: u64,
     ) -> AlertChanges {
         self.update_others(webhook, &published.others.states());
+        self.now_ms = now_ms;
         self.own_state = published.state();
         self.is_halted = published.halted.is_some();
         self.own_id.clone_from(&published.check_in.id);
@@ -176,10 +186,13 @@ impl Senders {
             return Turn::Others;
         }
 
-        let own = Priority::of(&self.own_id, &self.own_state, subject);
+        let waited_ms = alert.asks_since_ms.map_or(0, |since_ms| self.now_ms.saturating_sub(since_ms));
         let mut turn = Turn::Own;
         for (id, other) in &self.others {
-            let theirs = Priority::of(id, other, subject);
+            let do_hosts_count = waited_ms < HOSTS_TURN_MS || !wants_operator(other, subject);
+            let own = Priority::of(&self.own_id, &self.own_state, subject, do_hosts_count);
+            let theirs = Priority::of(id, other, subject, do_hosts_count);
+
             // A daemon that is preferred to this one will alert when that is needed, once it has confirmed the incident.
             let knows_better = theirs.is_preferred && !own.is_preferred && has_confirmed(other, subject);
             let handles_incident = theirs.has_sent || wants_operator(other, subject) || knows_better;
@@ -305,6 +318,37 @@ mod tests {
         assert_eq!(turn("n2", "n2"), Others);
         assert_eq!(turn("n2", "n3"), Own, "the sender has no plan for it");
         assert_eq!(turn("n3", "n2"), Own, "the sender may have lost sight of another host's node");
+    }
+
+    #[test]
+    fn two_daemons_that_blame_each_others_hosts_do_not_wait_for_each_other_for_ever() {
+        let blamed_by = |number| if number == 1 { on(&["n2", "n3"]) } else { on(&["n1", "n3"]) };
+        let state = |number| DaemonState {
+            guards: vec![format!("n{number}")],
+            incidents: vec![HeldIncident {
+                cause: "hung".into(),
+                nodes: blamed_by(number).nodes,
+                needs_operator: true,
+                ..Default::default()
+            }],
+            webhook: Some("chat".into()),
+            ..DaemonState::default()
+        };
+        let turns_at = |now_ms| {
+            [(1, 2), (2, 1)].map(|(own, other)| {
+                let mut senders = Senders {
+                    own_id: format!("d{own}"),
+                    own_state: state(own),
+                    now_ms,
+                    ..Senders::default()
+                };
+                senders.update_others("chat", &[(format!("d{other}"), state(other))].into());
+                senders.turn(&blamed_by(own))
+            })
+        };
+
+        assert_eq!(turns_at(HOSTS_TURN_MS - 1), [Others, Others]);
+        assert_eq!(turns_at(HOSTS_TURN_MS), [Own, Others]);
     }
 
     #[test]

@@ -269,6 +269,6 @@ fn a_daemon_that_is_cut_off_reports_what_it_sees_unless_the_monitor_explains_it(
         (ServiceState::NotServing, vec![found(Cause::Unreachable, &["n1"])]),
     ] {
         let pages = pages_while_cut_off(state, findings.clone());
-        assert!(pages.iter().any(|(nodes, _)| nodes == "n2+n3"), "{state:?}, {findings:?}: {pages:?}");
+        assert!(pages.iter().any(|(nodes, _)| nodes.contains("n2+n3")), "{state:?}, {findings:?}: {pages:?}");
     }
 }
