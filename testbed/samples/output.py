@@ -48,6 +48,8 @@ RACES = [
     re.compile(r"\| \d\d:\d\d:\d\d \| (?!repair )"),
     # Whether a run has several batches depends on how long its tests took before.
     re.compile(r"batches run in separate processes"),
+    # An incident that has ended by itself cools for some seconds.
+    re.compile(r"Cooling: "),
     # What took longest in a run of a second or two is chance.
     re.compile(r"time[: ]|why  |  .*, now \d|  .* of the run's \d"),
 ]

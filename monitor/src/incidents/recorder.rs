@@ -134,10 +134,7 @@ impl TrackedIncident {
         let record = &mut self.record;
         let unclosed = round.unclosed.iter().find(|incident| incident.id == record.id);
         record.escalations = unclosed.map(|incident| incident.escalations.clone()).unwrap_or_default();
-
-        let may_return =
-            record.outcome == IncidentOutcome::Resolved && record.cause.is_some_and(Cause::may_flap);
-        record.is_cooling = may_return && unclosed.is_some();
+        record.is_cooling = record.outcome == IncidentOutcome::Resolved && unclosed.is_some();
     }
 
     /// Marks an open incident as a drill if the announced drill explains it, and returns a note that says so.

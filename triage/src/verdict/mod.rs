@@ -49,7 +49,11 @@ pub struct CoolingIncident {
 
 impl std::fmt::Display for CoolingIncident {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Cooling: “{}”. The fault is gone for now, and is resolved if it stays away.", self.title)
+        write!(
+            f,
+            "Cooling: “{}”. There is no sign of it now. It is resolved once it has stayed away.",
+            self.title
+        )
     }
 }
 

@@ -188,7 +188,7 @@ fn close_changes_share_an_icon_and_one_in_the_last_step_is_marked() {
 }
 
 #[test]
-fn an_event_has_one_icon_however_many_charts_there_are() {
+fn an_event_has_one_icon_for_each_column_however_many_charts_there_are() {
     let mut model = seen_at(60);
     model.cluster_history.changes.add_stored([TimelineEntry::new(
         at(30),
@@ -197,10 +197,11 @@ fn an_event_has_one_icon_however_many_charts_there_are() {
     )]);
     let past = answer(vec![constant(&metric::PENDING, None, 1.0), constant(&metric::COMPLETED, None, 1.0)]);
 
-    let drawn = charts(&model, Subject::Cluster, Range::default(), &Ok(past));
+    let mut drawn = charts(&model, Subject::Cluster, Range::default(), &Ok(past));
+    drawn.charts.extend(drawn.charts.clone());
 
-    assert_eq!(drawn.charts.len(), 2);
-    assert_eq!(drawn.render().unwrap().matches("data-at=").count(), 1);
+    assert_eq!(drawn.charts.len(), 4);
+    assert_eq!(drawn.render().unwrap().matches("data-at=").count(), 2);
 }
 
 #[test]
