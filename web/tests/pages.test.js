@@ -203,9 +203,9 @@ test("lists are filtered by their addresses, and empty ones say why", async () =
   assert.equal(new URL(page.url()).search, "?status=failed&type=nobody-has-this&worker=&limit=50");
   assert.match(await page.$eval("#tasks .empty", (e) => e.textContent), /No task matches/);
   await page.goto(`${cluster.url}/tasks?limit=25`);
-  const first = await page.$$eval("#tasks tbody th a", (all) => all.map((e) => e.textContent));
+  const first = await page.$$eval("#tasks tbody th a", (all) => all.map((e) => e.href));
   await Promise.all([page.waitForNavigation(), page.click("#tasks .pager a[rel=next]")]);
-  const second = await page.$$eval("#tasks tbody th a", (all) => all.map((e) => e.textContent));
+  const second = await page.$$eval("#tasks tbody th a", (all) => all.map((e) => e.href));
   assert.equal(first.length, 25);
   assert.equal(second.filter((id) => first.includes(id)).length, 0);
   await page.goto(`${cluster.url}/workers?state=lost`);
@@ -226,7 +226,10 @@ test("tasks and log lines come by themselves", async () => {
   // A new leader is something that every node has a line about.
   await fetch(`${cluster.node(1)}/api/cluster/transfer`, { method: "POST", headers: { "content-type": "application/json" }, body: "{}" });
   await logs.waitForFunction((old) => document.querySelector("#logs tbody tr").dataset.key !== old, {}, newest);
-  const nodesSeen = await logs.$$eval("#logs .who", (all) => [...new Set(all.map((e) => e.textContent))].sort());
+  const sources = await logs.$$eval("#logs .who a", (all) => all.map((e) => e.textContent));
+  const others = await logs.$$eval("#logs .who abbr", (all) => all.flatMap((e) => e.title.match(/node-\d/g)));
+  assert.ok(others.length > 0, "no line of several nodes is shown as one");
+  const nodesSeen = [...new Set([...sources, ...others])].sort();
   assert.deepEqual(nodesSeen, ["node-1", "node-2", "node-3", "recovery daemon", "this monitor"]);
   assert.deepEqual([...page.faults, ...logs.faults], []);
   await Promise.all([page.close(), logs.close()]);
