@@ -195,6 +195,7 @@ pub struct PublishedStatus {
     /// The state for the check-ins as of the last round, and when it was published. [`PublishedStatus::state`]
     /// completes it.
     pub round_state: Option<(DaemonState, Instant)>,
+    /// What the other running daemons have said.
     pub others: OtherDaemons,
     /// The name of this daemon's webhook. `None` if other daemons should send the alerts in its place.
     pub webhook: Option<String>,

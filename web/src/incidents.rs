@@ -123,6 +123,8 @@ pub struct Story {
     pub row: IncidentRow,
     pub id: String,
     pub ended: Option<Moment>,
+    /// Whether it has ended, but a relapse would still continue it.
+    pub is_cooling: bool,
     /// Sentences that explain what the figures don't say.
     pub remarks: Vec<String>,
     /// The numbers of the runs that the incident delayed.

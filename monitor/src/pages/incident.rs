@@ -319,6 +319,7 @@ pub(super) fn story(model: &PageModel, report: &IncidentReport) -> Story {
         id: record.id.clone(),
         row: row(record, now),
         ended: record.ended_at.map(|at| moment(at, now)),
+        is_cooling: record.is_cooling,
         remarks: remarks(record).into_iter().chain(shared_outage(model, record)).collect(),
         runs: record.impact.runs_delayed.iter().copied().collect(),
         divergences: record.divergences.iter().map(divergence_table).collect(),

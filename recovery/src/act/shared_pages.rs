@@ -6,8 +6,8 @@
 //!
 //! Invariant: a daemon resolves a page only after its own ledger has had the incident, and has closed it.
 //!
-//! Without a node or a monitor to relay the check-ins, every watcher takes the page over, and messages may be repeated. Once the
-//! daemons hear each other again, the one with the lowest id keeps it.
+//! Without a node or a monitor to relay the check-ins, every watcher takes the page over, and messages may be repeated.
+//! Once the daemons hear each other again, the one with the lowest id keeps it.
 
 use super::outbox::{Alert, Outbox};
 use api::page::{Escalation, MAX_PAGES, SentPage};
