@@ -62,6 +62,11 @@ def load_images(folder: Path, events: list[Event]) -> None:
         old = {name: released / name for name in programs if (released / name).exists()}
         if lacking := [name for name in programs if name not in old]:
             print(f"{released} lacks {', '.join(lacking)}, so the upgrade begins with today's", flush=True)
+
+        # The base image has today's DuckDB. A program prefers the one that lies beside it.
+        libraries = released / "libduckdb.so", released.parent.parent / ".duckdb/libduckdb.so"
+        if "coordinator" in old and (library := next(filter(Path.exists, libraries), None)):
+            old[library.name] = library
         image.load(base, programs | old, commit)
 
 
