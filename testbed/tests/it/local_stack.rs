@@ -153,7 +153,7 @@ async fn the_logs_and_the_search_have(monitor: &str, title: &str) {
     assert!(page("/logs?from=-1h&q=outcome%3Drepaired").await.contains("Showing 1 of 1 matching"));
     assert!(lines.contains(r#"href="/logs.txt?"#), "{lines}");
     let file = page("/logs.txt?from=-1h&q=outcome%3Drepaired").await;
-    assert!(file.lines().count() == 1 && file.contains(" WARN  [recovery daemon] outcome: "), "{file}");
+    assert!(file.lines().count() == 1 && file.contains(" INFO  [recovery daemon] outcome: "), "{file}");
     assert!(page("/logs.txt").await.contains("[node-1] "));
     assert!(page("/logs.txt?level=loud").await.contains("no log level LOUD"));
     assert!(page("/logs?from=-3h&to=-2h").await.contains("No stored line of that time matches"));
