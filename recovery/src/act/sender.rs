@@ -6,7 +6,7 @@
 //! sends too, because its own path to the webhook may work.
 //!
 //! Invariant: daemons don't wait for each other for ever. Two that blame each other's hosts would each go second, so after
-//! [`HOSTS_TURN_MS`] only the ids count among those that ask for an operator.
+//! `HOSTS_TURN_MS` only the ids count among those that ask for an operator.
 //!
 //! Each daemon tells the others its [`DaemonState`]. That lists the incidents that the daemon has *confirmed*, and those
 //! that it only *suspects*. Daemons compare incidents by their [`Subject`], which is the cause and the affected nodes.
