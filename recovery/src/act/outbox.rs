@@ -247,6 +247,9 @@ struct Item {
     /// When the first message was due. It tells apart two pages with the same id.
     #[serde(default)]
     opened_ms: u64,
+    /// When this daemon last delivered a message on the page.
+    #[serde(default)]
+    sent_ms: u64,
     /// The escalations that the receiver has, and that are to end with the next message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     withdrawn: Vec<Escalation>,
@@ -283,6 +286,7 @@ impl Item {
             latest,
             accepted,
             opened_ms,
+            sent_ms: 0,
             withdrawn: Vec::new(),
             warning: None,
             is_stand_in: false,
@@ -372,6 +376,9 @@ pub struct Outbox {
     /// The pages that were resolved last, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     resolved: Vec<SentPage>,
+    /// When the last message was built.
+    #[serde(skip)]
+    message_ms: u64,
 }
 
 impl Outbox {
@@ -425,7 +432,7 @@ impl Outbox {
         if item.is_overstated && open.is_due() && turn != Turn::Others {
             // The other daemons must not count the old escalations as told.
             if let Some(page) = item.page("") {
-                self.note_resolved(&page);
+                self.note_resolved(&page, now_ms);
             }
             item.start_over(open, now_ms);
         }
@@ -465,6 +472,7 @@ impl Outbox {
 
     /// Builds a message from the items that are due, and marks them as in flight.
     fn next_message(&mut self, max_alerts: usize, now_ms: u64) -> AlertChanges {
+        self.message_ms = now_ms;
         self.items.iter_mut().for_each(|item| item.is_in_flight = false);
 
         let mut changes = AlertChanges::default();
@@ -490,7 +498,7 @@ impl Outbox {
     pub fn delivered(&mut self) {
         let ended = Vec::from_iter(self.items.extract_if(.., |item| item.is_in_flight && item.is_over));
         for page in ended.iter().filter_map(|item| item.page("")) {
-            self.note_resolved(&page);
+            self.note_resolved(&page, self.message_ms);
         }
 
         for item in self.items.iter_mut().filter(|item| item.is_in_flight) {
@@ -498,6 +506,7 @@ impl Outbox {
                 item.explanations = item.explanations.saturating_add(1);
             }
             item.accepted = Some(item.latest.clone());
+            item.sent_ms = self.message_ms;
             item.withdrawn.clear();
             item.explained_since_ms = None;
             item.is_in_flight = false;

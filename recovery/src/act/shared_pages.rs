@@ -7,10 +7,12 @@
 //! Invariant: a daemon resolves a page only after its own ledger has had the incident, and has closed it.
 //!
 //! Without a node or a monitor to relay the check-ins, every watcher takes the page over, and messages may be repeated.
-//! Once the daemons hear each other again, the one with the lowest id keeps it.
+//! Once the daemons hear each other again, the one with the lowest id keeps it. A daemon that has sent after another's
+//! all-clear sends one more.
 
 use super::outbox::{Alert, Outbox};
 use api::page::{Escalation, MAX_PAGES, SentPage};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use triage::FaultKind;
 use triage::ledger::life::is_news;
@@ -80,20 +82,24 @@ impl SharedPages {
     /// Takes in what the other daemons list. `unclosed` has the alerts of this daemon's ledger.
     pub fn merge(&mut self, own_id: &str, listings: &Listings, unclosed: &[Alert], outbox: &mut Outbox) {
         let listed = || listings.values().flatten();
-        for page in listed().filter(|page| page.is_resolved) {
-            let is_own = outbox.give_up_page(page).is_some();
-            if is_own || self.watched().any(|watched| is_same_page(watched, page)) {
-                outbox.note_resolved(page);
+
+        // A page may have had several all-clears, of which the last one counts.
+        let mut all_clears = Vec::from_iter(listed().filter_map(|page| Some((page, page.resolved_ms?))));
+        all_clears.sort_by_key(|(_, resolved_ms)| Reverse(*resolved_ms));
+        for (page, resolved_ms) in all_clears {
+            let has_ended_own = outbox.note_all_clear(page, resolved_ms);
+            if has_ended_own || self.watched().any(|watched| is_same_page(watched, page)) {
+                outbox.note_resolved(page, resolved_ms);
                 self.ended_elsewhere.insert(page.incident.clone());
             }
         }
 
         for (daemon, pages) in listings {
-            for page in pages.iter().filter(|page| page.sender == *daemon && !page.is_resolved) {
+            for page in pages.iter().filter(|page| page.sender == *daemon && !page.is_resolved()) {
                 self.note_sender(own_id, page, unclosed, outbox);
             }
         }
-        for page in listed().filter(|page| !page.is_resolved) {
+        for page in listed().filter(|page| !page.is_resolved()) {
             outbox.note_additions(page);
 
             // A daemon that has just started learns of a silent sender's pages from those who watch them.

@@ -90,6 +90,26 @@ fn a_daemon_that_sees_nothing_gives_no_all_clear() {
 }
 
 #[test]
+fn a_daemon_that_has_sent_after_anothers_all_clear_sends_its_own() {
+    let stages = vec![
+        Stage { seconds: 66..121, cause: Partition, is_critical: true },
+        Stage { seconds: 123..125, cause: FaultyLink, is_critical: false },
+    ];
+    let script = Script {
+        faults: vec![Fault { node: Some("n2"), stages }],
+        upsets: vec![
+            Upset { observer: 1, seconds: 86..u64::MAX, what: Disturbance::Down },
+            Upset { observer: 3, seconds: 144..189, what: Disturbance::CutOff },
+        ],
+        lags: [2, 0, 2, 1],
+    };
+    assert_eq!(
+        messages(&script),
+        ["d2 critical", "d2 critical", "d2 all-clear", "d3 critical", "d3 all-clear"]
+    );
+}
+
+#[test]
 fn daemons_that_hear_each_other_only_through_the_monitor_send_one_page() {
     let deaf = |observer| Upset { observer, seconds: 5..300, what: Disturbance::Deaf };
     let script = disk_fills([1, 2, 3].map(deaf).into());

@@ -38,6 +38,14 @@ pub struct SentPage {
     pub escalations: Vec<Escalation>,
     /// The cause that its last message named.
     pub cause: String,
-    /// Whether the webhook has also accepted the page's last message.
-    pub is_resolved: bool,
+    /// When its all-clear was sent, in Unix milliseconds. Absent while the page is open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resolved_ms: Option<u64>,
+}
+
+impl SentPage {
+    /// Whether the webhook has accepted its all-clear.
+    pub fn is_resolved(&self) -> bool {
+        self.resolved_ms.is_some()
+    }
 }

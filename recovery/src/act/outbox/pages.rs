@@ -19,7 +19,7 @@ impl Item {
             sender: sender.to_owned(),
             escalations: accepted.escalations.clone(),
             cause: accepted.cause.map(|cause| cause.as_str().to_owned()).unwrap_or_default(),
-            is_resolved: false,
+            resolved_ms: None,
         })
     }
 
@@ -46,12 +46,29 @@ impl Outbox {
         self.resolved.iter().any(|resolved| is_same_page(resolved, page))
     }
 
-    pub fn note_resolved(&mut self, page: &SentPage) {
+    pub fn note_resolved(&mut self, page: &SentPage, resolved_ms: u64) {
         // A page of release 0.4.0 has no time, so its entry would also end every later page with its id.
         if page.opened_ms != 0 && !self.knows_resolved(page) {
-            self.resolved.push(SentPage { escalations: Vec::new(), is_resolved: true, ..page.clone() });
+            let resolved_ms = Some(resolved_ms);
+            self.resolved.push(SentPage { escalations: Vec::new(), resolved_ms, ..page.clone() });
             self.resolved.drain(..self.resolved.len().saturating_sub(MAX_RESOLVED));
         }
+    }
+
+    /// Takes in another daemon's all-clear, and returns whether it has ended a page of this outbox.
+    ///
+    /// If this daemon has sent on the page since, the receiver has it open again. It then goes on as a new page.
+    pub fn note_all_clear(&mut self, page: &SentPage, resolved_ms: u64) -> bool {
+        let Some(item) = self.items.iter_mut().find(|item| item.is_page(page)) else { return false };
+        let is_last_word = item.sent_ms < resolved_ms;
+        if is_last_word {
+            self.give_up_page(page);
+        } else {
+            item.opened_ms = item.sent_ms.max(item.opened_ms.saturating_add(1));
+        }
+
+        self.note_resolved(page, resolved_ms);
+        is_last_word
     }
 
     /// Notes what other daemons have added to a page of this outbox.

@@ -72,7 +72,8 @@ fn wrong_ends(fault: &Fault, messages: &[Message]) -> Vec<String> {
 
 /// A fault has one page with one all-clear. Each of its messages has a higher severity or another cause than the one before.
 ///
-/// A daemon that is cut off can't know what the others send, so it may send their messages too, or open a second page.
+/// A daemon that is cut off can't know what the others send, so it may send their messages too, or open a second page. If it sends
+/// after their all-clear, it owes one more.
 fn repeated_pages(script: &Script, messages: &[Message]) -> Vec<String> {
     let is_informed = |message: &&Message| {
         let daemon = message.sender[1..].parse().unwrap();
@@ -93,8 +94,19 @@ fn repeated_pages(script: &Script, messages: &[Message]) -> Vec<String> {
 
     let mut repeats = Vec::from_iter(pages.values().map(|page| page[0]).filter(is_informed).skip(1));
     for page in pages.into_values() {
-        let informed = Vec::from_iter(page.into_iter().filter(is_informed));
-        repeats.extend(informed.windows(2).filter(is_repeat).map(|pair| pair[1]));
+        // Within one second, nobody can tell which message came first.
+        let is_owed = |pair: &&[&Message]| {
+            let (earlier, later) = (pair[0], pair[1]);
+            let reopens = |it: &&Message| {
+                it.is_firing
+                    && it.sender == later.sender
+                    && (earlier.second..later.second).contains(&it.second)
+            };
+            !later.is_firing && page.iter().any(reopens)
+        };
+        let informed = Vec::from_iter(page.iter().copied().filter(is_informed));
+        repeats
+            .extend(informed.windows(2).filter(|pair| is_repeat(pair) && !is_owed(pair)).map(|pair| pair[1]));
     }
     repeats.into_iter().map(|message| format!("a repeat: {message:?}")).collect()
 }
