@@ -6,7 +6,7 @@
 //! sends too, because its own path to the webhook may work.
 //!
 //! Invariant: daemons don't wait for each other for ever. Two that blame each other's hosts would each go second, so after
-//! `HOSTS_TURN_MS` only the ids count among those that ask for an operator.
+//! `HOSTS_TURN_MS` a daemon on another host goes by the ids alone, among those that ask for an operator.
 //!
 //! Each daemon tells the others its [`DaemonState`]. That lists the incidents that the daemon has *confirmed*, and those
 //! that it only *suspects*. Daemons compare incidents by their [`Subject`], which is the cause and the affected nodes.
@@ -187,9 +187,12 @@ impl Senders {
         }
 
         let waited_ms = alert.asks_since_ms.map_or(0, |since_ms| self.now_ms.saturating_sub(since_ms));
+        // The host's own daemon never gives up its turn, because daemons of release 0.4.0 wait for it without a limit.
+        let is_hosts_turn = waited_ms < HOSTS_TURN_MS || is_preferred(&self.own_state, subject);
+
         let mut turn = Turn::Own;
         for (id, other) in &self.others {
-            let do_hosts_count = waited_ms < HOSTS_TURN_MS || !wants_operator(other, subject);
+            let do_hosts_count = is_hosts_turn || !wants_operator(other, subject);
             let own = Priority::of(&self.own_id, &self.own_state, subject, do_hosts_count);
             let theirs = Priority::of(id, other, subject, do_hosts_count);
 
@@ -349,6 +352,31 @@ mod tests {
 
         assert_eq!(turns_at(HOSTS_TURN_MS - 1), [Others, Others]);
         assert_eq!(turns_at(HOSTS_TURN_MS), [Own, Others]);
+    }
+
+    #[test]
+    fn the_daemon_of_the_affected_host_keeps_its_turn_however_long_it_has_waited() {
+        let held = HeldIncident {
+            cause: "hung".into(),
+            nodes: vec!["n2".into()],
+            needs_operator: true,
+            ..Default::default()
+        };
+        let state = |guarded: &str| DaemonState {
+            guards: vec![guarded.into()],
+            incidents: vec![held.clone()],
+            webhook: Some("chat".into()),
+            ..DaemonState::default()
+        };
+        let mut senders = Senders {
+            own_id: "d2".into(),
+            own_state: state("n2"),
+            now_ms: HOSTS_TURN_MS,
+            ..Senders::default()
+        };
+        senders.update_others("chat", &[("d1".into(), state("n1"))].into());
+
+        assert_eq!(senders.turn(&on(&["n2"])), Own);
     }
 
     #[test]
