@@ -266,9 +266,10 @@ struct Item {
     /// How many of the ledger's de-escalations the item has taken in.
     #[serde(skip)]
     deescalations: u32,
-    /// Whether the receiver has escalations that the last of them withdrew.
+    /// Whether the receiver's escalations no longer count, because a de-escalation or another daemon's all-clear has
+    /// withdrawn them.
     #[serde(skip)]
-    is_overstated: bool,
+    must_start_over: bool,
     /// Whether the ledger has closed the incident, or an operator has taken it over.
     #[serde(skip)]
     is_over: bool,
@@ -293,7 +294,7 @@ impl Item {
             explanations: 0,
             tries: tries::Tries::default(),
             deescalations: 0,
-            is_overstated: false,
+            must_start_over: false,
             is_over: false,
             explained_since_ms: None,
             is_in_flight: false,
@@ -332,7 +333,8 @@ impl Item {
     /// Takes in a de-escalation once, even while the alert is muted. What other daemons add later is not withdrawn.
     fn note_deescalation(&mut self, open: &Alert) {
         if open.deescalations > self.deescalations {
-            self.is_overstated |= self.latest.escalations.iter().any(|told| is_news(told, &open.escalations));
+            self.must_start_over |=
+                self.latest.escalations.iter().any(|told| is_news(told, &open.escalations));
         }
         self.deescalations = open.deescalations;
     }
@@ -344,7 +346,7 @@ impl Item {
             *accepted = open.told_as(&accepted.id, Vec::new());
         }
         self.opened_ms = now_ms;
-        self.is_overstated = false;
+        self.must_start_over = false;
     }
 
     /// The escalations that the receiver has not accepted yet.
@@ -429,7 +431,7 @@ impl Outbox {
     /// the receiver has accepted always stays, because the receiver must hear of its end.
     fn keep_open_item(&mut self, mut item: Item, open: &Alert, turn: Turn, audience: Audience, now_ms: u64) {
         item.note_deescalation(open);
-        if item.is_overstated && open.is_due() && turn != Turn::Others {
+        if item.must_start_over && open.is_due() && turn != Turn::Others {
             // The other daemons must not count the old escalations as told.
             if let Some(page) = item.page("") {
                 self.note_resolved(&page, now_ms);

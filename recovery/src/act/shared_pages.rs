@@ -54,6 +54,8 @@ struct Watched {
     page: SentPage,
     /// The page's incident, as this daemon saw it last.
     alert: Alert,
+    /// When this daemon last sent on the page, before it handed the page over. Otherwise 0.
+    sent_ms: u64,
     /// Since when this daemon has had news that the page lacks.
     news_since_ms: Option<u64>,
 }
@@ -87,11 +89,7 @@ impl SharedPages {
         let mut all_clears = Vec::from_iter(listed().filter_map(|page| Some((page, page.resolved_ms?))));
         all_clears.sort_by_key(|(_, resolved_ms)| Reverse(*resolved_ms));
         for (page, resolved_ms) in all_clears {
-            let has_ended_own = outbox.note_all_clear(page, resolved_ms);
-            if has_ended_own || self.watched().any(|watched| is_same_page(watched, page)) {
-                outbox.note_resolved(page, resolved_ms);
-                self.ended_elsewhere.insert(page.incident.clone());
-            }
+            self.note_all_clear(page, resolved_ms, outbox);
         }
 
         for (daemon, pages) in listings {
@@ -120,6 +118,19 @@ impl SharedPages {
         self.forget_ended(listings, unclosed, outbox);
     }
 
+    /// Takes in another daemon's all-clear for a page that this daemon has or watches.
+    fn note_all_clear(&mut self, page: &SentPage, resolved_ms: u64, outbox: &mut Outbox) {
+        // The daemon to which this one has handed the page does not know that it was reopened.
+        let was_reopened =
+            |watched: &mut Watched| is_same_page(&watched.page, page) && watched.sent_ms >= resolved_ms;
+        self.take_over_if(was_reopened, outbox);
+
+        if outbox.has_page(page) || self.watched().any(|watched| is_same_page(watched, page)) {
+            outbox.note_all_clear(page, resolved_ms);
+            self.ended_elsewhere.insert(page.incident.clone());
+        }
+    }
+
     /// Notes that another daemon answers for the page.
     fn note_sender(&mut self, own_id: &str, page: &SentPage, unclosed: &[Alert], outbox: &mut Outbox) {
         if let Some(watched) = self.watched.iter_mut().find(|watched| is_same_page(&watched.page, page)) {
@@ -130,14 +141,21 @@ impl SharedPages {
         }
 
         let mut page = page.clone();
-        let alert = if !outbox.has_page(&page) {
-            unclosed.iter().find(|alert| alert.has_had_id(&page.incident)).cloned()
-        } else if page.sender.as_str() < own_id {
-            outbox.give_up_page(&page).inspect(|own| add_delivered(&mut page.escalations, &own.escalations))
+        let known = if !outbox.has_page(&page) {
+            unclosed.iter().find(|alert| alert.has_had_id(&page.incident)).map(|alert| (alert.clone(), 0))
+        } else if page.sender.as_str() < own_id && !outbox.knows_resolved(&page) {
+            outbox
+                .give_up_page(&page)
+                .inspect(|(own, _)| add_delivered(&mut page.escalations, &own.escalations))
         } else {
             None
         };
-        self.watched.extend(alert.map(|alert| Watched { page, alert, news_since_ms: None }));
+        self.watched.extend(known.map(|(alert, sent_ms)| Watched {
+            page,
+            alert,
+            sent_ms,
+            news_since_ms: None,
+        }));
     }
 
     /// Stops watching the pages that were resolved, or that their running sender no longer lists.
@@ -180,7 +198,7 @@ impl SharedPages {
             let is_hearsay = watched.alert.kind == FaultKind::BadReport.as_str()
                 && !unclosed.iter().any(|alert| watched.is_about(alert) && alert.asks_since_ms.is_some());
             if !is_hearsay {
-                outbox.take_page(&watched.page, watched.alert);
+                outbox.take_page(&watched.page, watched.alert, watched.sent_ms);
             }
         }
     }
@@ -200,8 +218,12 @@ impl SharedPages {
 
     /// Takes over the page about this alert's incident, so that news of it goes out under the page's id.
     pub fn take_over_for(&mut self, alert: &Alert, outbox: &mut Outbox) {
-        for watched in self.watched.extract_if(.., |watched| watched.is_about(alert)) {
-            outbox.take_page(&watched.page, watched.alert);
+        self.take_over_if(|watched| watched.is_about(alert), outbox);
+    }
+
+    fn take_over_if(&mut self, is_chosen: impl FnMut(&mut Watched) -> bool, outbox: &mut Outbox) {
+        for watched in self.watched.extract_if(.., is_chosen) {
+            outbox.take_page(&watched.page, watched.alert, watched.sent_ms);
         }
     }
 
@@ -237,6 +259,50 @@ mod tests {
         pages.take_over_orphans(&Listings::new(), &[], &[], &mut outbox);
 
         assert_eq!(outbox.alerts().count(), 0);
+    }
+
+    /// The outbox of `d3`, which has sent a page at the time 2,000, and that page.
+    fn sent_page() -> (Outbox, SentPage) {
+        let mut outbox = Outbox::default();
+        outbox.update(&[alert("a", Some(0))], Audience::People, |_| Turn::Own, 2_000);
+        outbox.delivered();
+        let page = outbox.open_pages("d3").next().unwrap();
+        (outbox, page)
+    }
+
+    fn resolved_by_d2(page: &SentPage, resolved_ms: u64) -> Listings {
+        Listings::from([("d2".to_owned(), vec![SentPage { resolved_ms: Some(resolved_ms), ..page.clone() }])])
+    }
+
+    #[test]
+    fn a_fault_that_shows_after_anothers_all_clear_is_sent_again_whatever_the_clocks_say() {
+        for resolved_ms in [1_000, 3_000] {
+            let unclosed = [alert("a", Some(0))];
+            let (mut outbox, page) = sent_page();
+
+            SharedPages::default().merge("d3", &resolved_by_d2(&page, resolved_ms), &unclosed, &mut outbox);
+            let changes = outbox.update(&unclosed, Audience::People, |_| Turn::Own, 4_000);
+
+            assert_eq!((changes.began.len(), changes.ended.len()), (1, 0), "resolved at {resolved_ms}");
+        }
+    }
+
+    #[test]
+    fn a_page_that_was_handed_over_gets_an_all_clear_after_its_last_message() {
+        for (resolved_ms, all_clears) in [(1_000, 1), (3_000, 0)] {
+            let (mut outbox, page) = sent_page();
+            let mut pages = SharedPages::default();
+            let of_d1 = SentPage { sender: "d1".into(), ..page.clone() };
+            let mut listings = Listings::from([("d1".to_owned(), vec![of_d1])]);
+            pages.merge("d3", &listings, &[], &mut outbox);
+            assert!(!outbox.has_page(&page), "the lower id keeps the page");
+
+            listings.extend(resolved_by_d2(&page, resolved_ms));
+            pages.merge("d3", &listings, &[], &mut outbox);
+            let changes = outbox.update(&[], Audience::People, |_| Turn::Own, 4_000);
+
+            assert_eq!(changes.ended.len(), all_clears, "resolved at {resolved_ms}");
+        }
     }
 
     #[test]

@@ -55,20 +55,16 @@ impl Outbox {
         }
     }
 
-    /// Takes in another daemon's all-clear, and returns whether it has ended a page of this outbox.
+    /// Takes in another daemon's all-clear, which ends this outbox's page.
     ///
-    /// If this daemon has sent on the page since, the receiver has it open again. It then goes on as a new page.
-    pub fn note_all_clear(&mut self, page: &SentPage, resolved_ms: u64) -> bool {
-        let Some(item) = self.items.iter_mut().find(|item| item.is_page(page)) else { return false };
-        let is_last_word = item.sent_ms < resolved_ms;
-        if is_last_word {
-            self.give_up_page(page);
-        } else {
-            item.opened_ms = item.sent_ms.max(item.opened_ms.saturating_add(1));
+    /// If this daemon has sent on the page since, the receiver may have it open or closed. So the page stays until its own
+    /// all-clear, and is sent again if the fault shows before that.
+    pub fn note_all_clear(&mut self, page: &SentPage, resolved_ms: u64) {
+        self.items.retain(|item| !item.is_page(page) || item.sent_ms >= resolved_ms);
+        for item in self.items.iter_mut().filter(|item| item.is_page(page)) {
+            item.must_start_over = true;
         }
-
         self.note_resolved(page, resolved_ms);
-        is_last_word
     }
 
     /// Notes what other daemons have added to a page of this outbox.
@@ -87,18 +83,19 @@ impl Outbox {
         }
     }
 
-    /// Answers for another daemon's page from now on. `alert` is the page's incident as this daemon sees it.
-    pub fn take_page(&mut self, page: &SentPage, alert: Alert) {
+    /// Answers for another daemon's page from now on. `alert` is the page's incident as this daemon sees it, and
+    /// `sent_ms` is when this daemon last sent on the page, or 0.
+    pub fn take_page(&mut self, page: &SentPage, alert: Alert, sent_ms: u64) {
         let latest = alert.told_as(&page.id, page.escalations.clone());
         let accepted = Alert { cause: Cause::parse(&page.cause).or(latest.cause), ..latest.clone() };
         self.items.retain(|item| item.accepted.is_some() || item.latest.incident != latest.incident);
-        self.items.push(Item::new(latest, Some(accepted), page.opened_ms));
+        self.items.push(Item { sent_ms, ..Item::new(latest, Some(accepted), page.opened_ms) });
     }
 
-    /// Stops answering for the page, and returns its accepted alert.
-    pub fn give_up_page(&mut self, page: &SentPage) -> Option<Alert> {
+    /// Stops answering for the page, and returns its accepted alert, and when this daemon last sent on it.
+    pub fn give_up_page(&mut self, page: &SentPage) -> Option<(Alert, u64)> {
         let index = self.items.iter().position(|item| item.is_page(page))?;
         let item = self.items.remove(index);
-        Some(Alert { incident: item.latest.incident, ..item.accepted? })
+        Some((Alert { incident: item.latest.incident, ..item.accepted? }, item.sent_ms))
     }
 }

@@ -94,21 +94,23 @@ fn repeated_pages(script: &Script, messages: &[Message]) -> Vec<String> {
 
     let mut repeats = Vec::from_iter(pages.values().map(|page| page[0]).filter(is_informed).skip(1));
     for page in pages.into_values() {
-        // Within one second, nobody can tell which message came first.
-        let is_owed = |pair: &&[&Message]| {
-            let (earlier, later) = (pair[0], pair[1]);
-            let reopens = |it: &&Message| {
-                it.is_firing
-                    && it.sender == later.sender
-                    && (earlier.second..later.second).contains(&it.second)
-            };
-            !later.is_firing && page.iter().any(reopens)
-        };
         let informed = Vec::from_iter(page.iter().copied().filter(is_informed));
-        repeats
-            .extend(informed.windows(2).filter(|pair| is_repeat(pair) && !is_owed(pair)).map(|pair| pair[1]));
+        let repeated = informed.windows(2).filter(is_repeat).map(|pair| pair[1]);
+        repeats.extend(repeated.filter(|message| !is_owed_all_clear(message, &page)));
     }
     repeats.into_iter().map(|message| format!("a repeat: {message:?}")).collect()
+}
+
+/// Whether the message is an all-clear whose sender has reopened the page since the all-clear before.
+fn is_owed_all_clear(message: &Message, page: &[&Message]) -> bool {
+    let earlier = || page.iter().take_while(|other| !std::ptr::eq(**other, message));
+    let Some(all_clear) = earlier().filter(|other| !other.is_firing).last() else { return false };
+
+    // Within one second, no daemon can tell which message came first.
+    let reopens = |other: &&Message| {
+        other.is_firing && other.sender == message.sender && other.second >= all_clear.second
+    };
+    !message.is_firing && earlier().any(reopens)
 }
 
 /// An alert begins only with a higher severity than all before it.
