@@ -33,8 +33,24 @@ const HINTS: &[(&[&str], &str)] = &[
     (&["runs logs", "runs status"], "`holdfast runs show RUN` shows a run and its failures"),
     (&["run", "exec"], "`holdfast test pytest` runs a suite, and `holdfast submit` runs shell commands"),
     (&["alerts", "events"], "`holdfast incidents list` shows what has gone wrong"),
+    (
+        &["get", "list", "ls", "show", "describe", "inspect"],
+        "the noun comes first, as in `holdfast workers list` and `holdfast runs show RUN`; `holdfast status` shows every node",
+    ),
+    (
+        &["drain", "cordon", "node drain", "node cordon", "workers drain", "workers cordon"],
+        "`holdfast workers hold WORKER` gives a worker no new tasks, and lets its running ones finish",
+    ),
+    (
+        &["uncordon", "node uncordon", "workers uncordon"],
+        "`holdfast workers release WORKER` gives it tasks again",
+    ),
     (&["config"], "`holdfast settings get` shows the cluster's settings"),
 ];
+
+/// Options with which other tools choose a format.
+const FORMAT_OPTIONS: &[&str] = &["-o", "--output", "--format"];
+const FORMAT_HINT: &str = "commands that print tables also take `--json`";
 
 /// Corrects clap's suggestions in the `error` for the command line `words`, which begins with the program.
 pub(crate) fn with_hint(mut error: clap::Error, words: &[OsString]) -> clap::Error {
@@ -61,7 +77,7 @@ pub(crate) fn with_hint(mut error: clap::Error, words: &[OsString]) -> clap::Err
         Some(ContextValue::StyledStrs(tips)) => tips,
         _ => Vec::new(),
     };
-    tips.extend(hint.map(StyledStr::from));
+    tips.extend(hint.or(hint_for_option(&error)).map(StyledStr::from));
     if !tips.is_empty() {
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     }
@@ -72,6 +88,11 @@ fn hint_for(words: &[OsString]) -> Option<&'static str> {
     let typed = Vec::from_iter(words.iter().skip(1).map(|word| word.to_str().unwrap_or_default()));
     let was_typed = |command: &&str| typed.starts_with(&Vec::from_iter(command.split(' ')));
     HINTS.iter().find(|(commands, _)| commands.iter().any(was_typed)).map(|(_, hint)| *hint)
+}
+
+fn hint_for_option(error: &clap::Error) -> Option<&'static str> {
+    let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg) else { return None };
+    FORMAT_OPTIONS.contains(&option.as_str()).then_some(FORMAT_HINT)
 }
 
 #[cfg(test)]
@@ -108,6 +129,14 @@ mod tests {
         assert!(tips("statsu").contains("'status'"));
         assert!(tips("node verfy node-1").contains("'verify'"));
         assert!(tips("status --wach").contains("'--watch'"));
+    }
+
+    #[test]
+    fn another_tools_option_for_the_format_points_to_json() {
+        for line in ["status -o json", "workers list --output=json", "runs list --format json"] {
+            assert!(tips(line).contains(FORMAT_HINT), "{line}: {}", tips(line));
+        }
+        assert!(!tips("status --wach").contains(FORMAT_HINT));
     }
 
     #[test]
