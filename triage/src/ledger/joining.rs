@@ -11,7 +11,7 @@ use super::key::Subject;
 use super::{Claim, Ledger};
 use crate::diagnosis::{Explained, attribution, stops_service};
 use crate::evidence::cluster_view::ClusterView;
-use crate::fault::cause::{Place, Property};
+use crate::fault::cause::{Cause, Place, Property};
 use crate::fault::family::Family;
 use crate::fault::finding::{Finding, Severity};
 use jiff::Timestamp;
@@ -95,8 +95,14 @@ impl LastSeen<'_> {
             && new.cause.is(Property::Stops)
             && finding.since <= self.at
             && known.overlaps(new);
+        // Elections are counted over a minute, so that symptom outlasts its cause, wherever the cause was.
+        let is_its_symptom = new.cause == Cause::RepeatedElections
+            && known.cause.is(Property::Unsettles)
+            && known.cause.may_flap()
+            && finding.since <= self.at
+            && known.overlaps(new);
 
-        has_spread || is_same_harm_to_work || reveals_vague_cause || known.is_form_of(new)
+        has_spread || is_same_harm_to_work || reveals_vague_cause || is_its_symptom || known.is_form_of(new)
     }
 }
 

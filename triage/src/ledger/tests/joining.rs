@@ -82,6 +82,23 @@ fn slow_disks_are_one_incident_whichever_node_is_the_slowest() {
 }
 
 #[test]
+fn elections_that_outlast_their_cause_stay_in_its_incident() {
+    for (cause, began_during_it) in [(SlowDisk, true), (SlowLink, true), (Cpu, true), (SlowDisk, false)] {
+        let mut book = Book::new(Role::Monitor);
+        let id = book.rounds(5, &[(cause, "node-3")]).incidents.remove(0).id;
+        let last_shown = book.view.at;
+
+        book.view.at += jiff::SignedDuration::from_secs(1);
+        let since = if began_during_it { last_shown } else { book.view.at };
+        let elections = [Finding::first_seen(RepeatedElections, Vec::new(), Vec::new(), since)];
+        let shown = book.ledger.update(&book.view, &elections, &book.accounts).incidents;
+
+        assert_eq!(shown.iter().all(|incident| incident.id == id), began_during_it, "{cause:?}");
+        assert!(!shown.is_empty());
+    }
+}
+
+#[test]
 fn a_bare_outage_and_a_flapping_cause_of_outages_are_one_incident_in_either_order() {
     for causes in [[NoLeader, DiskStalled], [DiskStalled, NoLeader]] {
         let mut book = Book::new(Role::Monitor);
