@@ -99,13 +99,22 @@ fn arguments(pid: u32) -> Vec<String> {
 pub fn coordinators_with_config(name: &str, config: &Path) -> Vec<ProcessRef> {
     pids()
         .into_iter()
-        .filter(|pid| {
-            let arguments = arguments(*pid);
-            let program = arguments.first().and_then(|p| Path::new(p).file_name()?.to_str());
-            program == Some("coordinator") && arguments.iter().skip(1).any(|a| Path::new(a) == config)
-        })
+        .filter(|pid| runs_coordinator(&arguments(*pid), config))
         .filter_map(|pid| ProcessRef::of(name, pid))
         .collect()
+}
+
+/// Whether the command line is that of a coordinator with this config file.
+fn runs_coordinator(words: &[String], config: &Path) -> bool {
+    let is_coordinator = |word: &String| Path::new(word).ends_with("coordinator");
+    let is_config = |word: &String| Path::new(word) == config;
+
+    match words {
+        [program, arguments @ ..] if is_coordinator(program) => arguments.iter().any(is_config),
+        // An emulator such as QEMU puts its own name first.
+        [_, program, option, file] => is_coordinator(program) && option == "--config" && is_config(file),
+        _ => false,
+    }
 }
 
 /// Returns the name and pid of the process that listens on a TCP port of this machine, if `/proc` shows it to this
@@ -377,6 +386,19 @@ mod tests {
         let ended = end(std::slice::from_ref(&started.process), Duration::from_millis(200)).unwrap();
         assert_eq!(ended, std::slice::from_ref(&started.process));
         until("both to be gone", || !started.process.is_alive() && !child.is_alive());
+    }
+
+    #[test]
+    fn a_coordinator_is_recognized_under_an_emulator_but_not_as_another_programs_argument() {
+        let runs = |line: &str| {
+            runs_coordinator(&Vec::from_iter(line.split(' ').map(String::from)), Path::new("/s/node-1.json"))
+        };
+
+        assert!(runs("/bin/coordinator --config /s/node-1.json"));
+        assert!(runs("/bin/qemu-aarch64 /bin/coordinator --config /s/node-1.json"));
+        assert!(!runs("/bin/qemu-aarch64 /bin/coordinator --config /s/node-2.json"));
+        assert!(!runs("grep coordinator /s/node-1.json"));
+        assert!(!runs("vim coordinator -O /s/node-1.json"));
     }
 
     #[test]
