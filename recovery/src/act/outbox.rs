@@ -268,7 +268,7 @@ struct Item {
     deescalations: u32,
     /// Whether the receiver's escalations no longer count, because a de-escalation or another daemon's all-clear has
     /// withdrawn them.
-    #[serde(skip)]
+    #[serde(default)]
     must_start_over: bool,
     /// Whether the ledger has closed the incident, or an operator has taken it over.
     #[serde(skip)]

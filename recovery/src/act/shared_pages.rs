@@ -143,7 +143,7 @@ impl SharedPages {
         let mut page = page.clone();
         let known = if !outbox.has_page(&page) {
             unclosed.iter().find(|alert| alert.has_had_id(&page.incident)).map(|alert| (alert.clone(), 0))
-        } else if page.sender.as_str() < own_id && !outbox.knows_resolved(&page) {
+        } else if page.sender.as_str() < own_id {
             outbox
                 .give_up_page(&page)
                 .inspect(|(own, _)| add_delivered(&mut page.escalations, &own.escalations))
@@ -285,6 +285,23 @@ mod tests {
 
             assert_eq!((changes.began.len(), changes.ended.len()), (1, 0), "resolved at {resolved_ms}");
         }
+    }
+
+    #[test]
+    fn a_reopened_page_outlives_its_sender() {
+        let unclosed = [alert("a", Some(0))];
+        let (mut of_d3, page) = sent_page();
+        let mut listings = resolved_by_d2(&page, 1_000);
+        SharedPages::default().merge("d3", &listings, &unclosed, &mut of_d3);
+        listings.insert("d3".into(), of_d3.open_pages("d3").collect());
+
+        let mut pages = SharedPages::default();
+        let mut outbox = Outbox::default();
+        outbox.note_resolved(&page, 1_000);
+        pages.merge("d1", &listings, &unclosed, &mut outbox);
+        pages.take_over_orphans(&Listings::new(), &[], &unclosed, &mut outbox);
+
+        assert_eq!(outbox.update(&[], Audience::People, |_| Turn::Own, 4_000).ended.len(), 1);
     }
 
     #[test]

@@ -62,6 +62,8 @@ impl Outbox {
     pub fn note_all_clear(&mut self, page: &SentPage, resolved_ms: u64) {
         self.items.retain(|item| !item.is_page(page) || item.sent_ms >= resolved_ms);
         for item in self.items.iter_mut().filter(|item| item.is_page(page)) {
+            // As a new page, it is watched by the other daemons again.
+            item.opened_ms = item.sent_ms.max(item.opened_ms.saturating_add(1));
             item.must_start_over = true;
         }
         self.note_resolved(page, resolved_ms);
