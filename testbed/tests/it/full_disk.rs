@@ -161,8 +161,15 @@ fn a_leader_on_a_full_disk_gives_leadership_away_and_comes_back() {
         let report: Value = wait::get(&http, &cluster.place(full).url("/api/report")).await.unwrap();
         assert_eq!(report["service"]["cannot_persist"]["reason"], "disk_full");
         assert!(report["log"]["healthy"] == true && report["db"]["healthy"] == true, "{report}");
+
+        // The new leader learns of the full disk from the old one's next pulse, which may come after all those writes.
         let other = format!("/api/cluster/can_lose?node={}", cluster.place((full + 1) % 3).id);
-        assert_eq!(client.get::<Value>(&other).await.unwrap()["can_lose"], false);
+        let verdict = wait::until("the leader to know of the full disk", LIMIT, || async {
+            let verdict: Value = client.get(&other).await.map_err(|e| e.to_string())?;
+            if verdict["can_lose"] == false { Ok(verdict) } else { Err(verdict.to_string()) }
+        });
+        let why = verdict.await.unwrap()["why"].to_string();
+        assert!(why.contains(&format!("{} can't persist writes", cluster.place(full).id)), "{why}");
 
         std::fs::remove_file(filler(&cluster, full)).unwrap();
         cluster.wait_ready(full, LIMIT).await.unwrap();
