@@ -57,6 +57,14 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     // Syncs and round trips can be compared with the commits' time. A wait for CPU can't, and is common on a busy host,
     // so it is blamed only if they explain nothing.
     let mut culprits = late_voters(leader, measured_from, now, commit_ms);
+
+    // Only the syncs were measured together with the commits. A round trip is an average that trails a recovery.
+    if has_recovered(leader, now, window, limits) {
+        culprits.retain(|culprit| culprit.cause == Cause::SlowDisk);
+        if culprits.is_empty() {
+            return Vec::new();
+        }
+    }
     if culprits.is_empty() {
         culprits = starved_voters(leader, now);
     }
@@ -100,15 +108,27 @@ fn starts_of_missed_periods<'a>(
             continue;
         }
 
-        let commits = recorded_between(start, end, leader, |performance| &performance.commit);
-        let Some(commits) = commits.filter(|commits| commits.count() >= LEAST_COMMITS) else { continue };
-        if commits.quantile(0.5).is_none_or(|median| median * 1e3 <= limits.commit_ms) {
+        let Some(median_ms) = median_commit_ms(start, end, leader) else { continue };
+        if median_ms <= limits.commit_ms {
             break;
         }
         starts.push(start);
         end = start;
     }
     starts
+}
+
+/// Whether the leader's latest commits meet the objective again.
+fn has_recovered(leader: &str, now: &ClusterView, window: &Window, limits: &Limits) -> bool {
+    let latest_ms = window.back_from(now).find_map(|start| median_commit_ms(start, now, leader));
+    latest_ms.is_some_and(|median_ms| median_ms <= limits.commit_ms)
+}
+
+/// The median time of the leader's commits between two rounds. `None` if they are too few.
+fn median_commit_ms(start: &ClusterView, end: &ClusterView, leader: &str) -> Option<f64> {
+    let commits = recorded_between(start, end, leader, |performance| &performance.commit)?;
+    let median_seconds = commits.quantile(0.5)?;
+    (commits.count() >= LEAST_COMMITS).then_some(median_seconds * 1e3)
 }
 
 /// The durations that one process of the node recorded between two rounds.

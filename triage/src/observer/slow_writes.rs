@@ -103,6 +103,23 @@ fn a_slow_link_of_the_leader_is_not_blamed_on_the_followers() {
 }
 
 #[test]
+fn the_trailing_average_of_a_recovered_network_blames_nobody() {
+    let round_trips = |rtt_ms: f64| {
+        move |answers: &mut Answers| {
+            for n in 1..=3 {
+                answers.report(n).status.peers.iter_mut().for_each(|peer| peer.rtt_ms = Some(rtt_ms));
+            }
+        }
+    };
+
+    for trailing_ms in [130.0, 20.0] {
+        let mut site = Site::new(1);
+        assert!(!site.rounds(40, 400.0, [1.0; 3], round_trips(400.0)).findings.is_empty());
+        assert_eq!(site.rounds(1, 2.0, [1.0; 3], round_trips(trailing_ms)).findings, []);
+    }
+}
+
+#[test]
 fn a_busy_host_is_blamed_only_if_no_disk_explains_the_delay() {
     let starved = |answers: &mut Answers| answers.service(1).cpu_wait_percent = 45.0;
     assert_warns(&Site::new(1).rounds(12, 300.0, [20.0, 1.0, 1.0], starved), Cpu, &[1]);
