@@ -37,6 +37,7 @@ fn finding() -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
         cause: triage::Cause::Crashed,
+        last_event_at: None,
         daemon_instruction: None,
         detail: triage::Detail::None,
         condition: None,

@@ -280,6 +280,7 @@ mod tests {
         let mut finding = Finding {
             kind: FaultKind::ResourceExhaustion,
             cause: triage::Cause::Unknown,
+            last_event_at: None,
             daemon_instruction: None,
             detail: triage::Detail::None,
             condition: None,

@@ -45,6 +45,7 @@ fn crash(model: &PageModel) -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
         cause: triage::Cause::Crashed,
+        last_event_at: None,
         daemon_instruction: None,
         detail: triage::Detail::None,
         condition: None,

@@ -10,6 +10,7 @@ use crate::fault::finding::Severity;
 use api::cluster::{PartHealth, Report};
 use api::outcome::{Harm, Outcome, Scope, Setback};
 use api::service::Service;
+use jiff::Timestamp;
 use program::headline::in_words;
 
 /// For how long votes must take longer than the election timeout before that is reported.
@@ -83,6 +84,13 @@ pub(super) fn dropouts_by_kind(view: &ClusterView, window: &Window, name: &str, 
 pub(super) fn dropouts(view: &ClusterView, window: &Window, name: &str, seconds: f64) -> u64 {
     let Dropouts { stalls, isolations } = dropouts_by_kind(view, window, name, seconds);
     stalls.max(isolations)
+}
+
+/// The time of the first round that knew of the node's latest stall or isolation.
+pub(super) fn last_dropout_at(view: &ClusterView, window: &Window, name: &str) -> Timestamp {
+    let counters = |round: &ClusterView| round.service_of(name).map(|it| (it.stalls, it.isolations));
+    let calm_rounds = window.back_from(view).take_while(|round| counters(round) == counters(view));
+    calm_rounds.last().unwrap_or(view).at
 }
 
 /// By how much a counter of the node grew in the last `seconds`.

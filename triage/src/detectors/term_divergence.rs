@@ -14,7 +14,7 @@
 //!   leadership that a stall forced. No more changes count than there were such events.
 
 use super::measures::{
-    SLOW_VOTES_SECONDS, dropouts, dropouts_by_kind, typical_sync_ms, votes_outlast_timeout,
+    SLOW_VOTES_SECONDS, dropouts, dropouts_by_kind, last_dropout_at, typical_sync_ms, votes_outlast_timeout,
 };
 use super::{Cause, Finding, Limits, Window};
 use crate::evidence::cluster_view::{ClusterView, NodeView};
@@ -134,7 +134,8 @@ fn unstable_leadership(now: &ClusterView, window: &Window, limits: &Limits) -> O
         && let Some((name, count)) = voter_with_faulty_link(now, window)
     {
         let evidence = vec![format!("{name} lost all its peers {count} times in the last minute")];
-        return Some(Finding::new(Cause::FaultyLink, Severity::Warning, held, vec![name.clone()], evidence));
+        let finding = Finding::new(Cause::FaultyLink, Severity::Warning, held, vec![name.clone()], evidence);
+        return Some(Finding { last_event_at: Some(last_dropout_at(now, window, name)), ..finding });
     }
 
     let mut evidence = describe_elections(changes, limit, now);

@@ -201,6 +201,9 @@ pub struct Finding {
     pub since: Timestamp,
     /// In how many rounds in a row the finding was seen, the present one included.
     pub rounds: u32,
+    /// When the last event happened, if the finding counts events and so outlasts them. `None` means in this round.
+    #[serde(skip)]
+    pub last_event_at: Option<Timestamp>,
     /// What to do, if the finding was adopted from a recovery daemon or the monitor.
     #[serde(skip)]
     pub daemon_instruction: Option<String>,
@@ -262,6 +265,7 @@ impl Finding {
             look_at: Vec::new(),
             since,
             rounds: 1,
+            last_event_at: None,
             daemon_instruction: None,
             condition: None,
         }

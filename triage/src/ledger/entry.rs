@@ -31,9 +31,10 @@ pub struct End {
     pub is_repaired: bool,
 }
 
-/// The last round in which the observer's own detectors found an incident.
+/// What the observer's own detectors last found of an incident.
 #[derive(Debug)]
 pub(super) struct Detection {
+    /// The time of that round, or of the last event that the finding had counted.
     pub(super) at: Timestamp,
     /// The first line of the detectors' evidence.
     pub(super) evidence: String,
@@ -164,9 +165,12 @@ impl Entry {
         }
 
         let subject = finding.subject();
-        let is_detected = detected
+        let detected_at = detected
             .iter()
-            .any(|found| found.subject().cause == subject.cause && found.subject().shares_key(subject));
+            .filter(|found| found.subject().cause == subject.cause && found.subject().shares_key(subject))
+            .map(|found| found.last_event_at.unwrap_or(at))
+            .max();
+        let is_detected = detected_at.is_some();
 
         // An effect that a remembered cause hides is a signal too, or the incident would cool while the effect lasts.
         for effect in detected.iter().filter(|found| !is_detected && hides(finding, found)) {
@@ -175,9 +179,9 @@ impl Entry {
         }
         self.raise_signals(subject, at);
 
-        if is_detected {
+        if let Some(detected_at) = detected_at {
             let evidence = finding.evidence.first().cloned().unwrap_or_default();
-            self.last_detection = Some(Detection { at, evidence });
+            self.last_detection = Some(Detection { at: detected_at, evidence });
         }
         if let Some(error) = StartError::of_failure(finding) {
             self.failed_start = Some((at, error));

@@ -312,6 +312,24 @@ fn a_link_that_has_failed_twice_stays_one_incident_until_it_has_worked_for_a_whi
 }
 
 #[test]
+fn a_flapping_link_is_shown_for_thirty_seconds_after_its_last_dropout() {
+    let mut site = Site::new(3);
+    let dropouts = |answers: &mut Answers, count: u64| {
+        answers.service(3).isolations = count;
+        for peer in [1, 2] {
+            let link = LinkQuality { interruptions: count, shortest_rtt_ms: Some(0.2) };
+            answers.0[peer - 1].witness.get_or_insert_default().links.insert("node-3".into(), link);
+        }
+    };
+    for count in 0..=20 {
+        site.round(|answers, _| dropouts(answers, count));
+    }
+
+    assert_eq!(summaries(&site.watch(28, |answers| dropouts(answers, 20))), ["faulty link on node-3"]);
+    assert_eq!((0..3).map(|_| site.round(|answers, _| dropouts(answers, 20))).last().unwrap().incidents, []);
+}
+
+#[test]
 fn a_full_disk_outlasts_the_crash_of_its_node() {
     let mut site = Site::new(3);
     site.watch(3, |answers| answers.service(3).refuses = Some(Reason::DiskFull.because("no space")));
