@@ -16,7 +16,7 @@ labels:
 images:
   - name: holdfast
     newName: registry.example/holdfast
-    newTag: 0.4.0
+    newTag: 0.5.0
 configMapGenerator:
   - name: recovery
     files:
