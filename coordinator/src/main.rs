@@ -4,13 +4,8 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Returns the allocator's free memory to the system.
-#[allow(unsafe_code)]
 fn trim_allocator() {
-    // SAFETY: this is the declaration of mimalloc.h, and any thread may call the function at any time.
-    unsafe extern "C" {
-        safe fn mi_collect(force: bool);
-    }
-    mi_collect(true);
+    mimalloc::collect(true);
 }
 
 pub fn main() -> std::process::ExitCode {
