@@ -103,7 +103,7 @@ impl DrillCommand {
         }
         let Some(node) = &self.node else {
             return usage_error(
-                "on a real cluster, run the drill on a node's host and name that node with --node",
+                "on a real cluster, run the drill on a node's host and name that node with --node; for the stack that `holdfast up` started, leave out --coordinators",
             );
         };
         let cluster = Cluster::find(self.cluster).await?;
