@@ -45,6 +45,12 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 
     let commits = recorded_between(measured_from, now, leader, |performance| &performance.commit);
     let Some(commit_ms) = commits.as_ref().and_then(mean_ms) else { return Vec::new() };
+
+    // Commits and round trips are both averages, which would go on blaming a network that has recovered.
+    if has_link_eased(measured_from, now, commit_ms) && are_latest_commits_fast(leader, now, window, limits) {
+        return Vec::new();
+    }
+
     let harm = format!(
         "writes took {commit_ms:.0} ms on average in the last {}, but the objective is {:.0} ms",
         Span(seconds_between(measured_from.at, now.at)),
@@ -57,14 +63,6 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     // Syncs and round trips can be compared with the commits' time. A wait for CPU can't, and is common on a busy host,
     // so it is blamed only if they explain nothing.
     let mut culprits = late_voters(leader, measured_from, now, commit_ms);
-
-    // Only the syncs were measured together with the commits. A round trip is an average that trails a recovery.
-    if has_recovered(leader, now, window, limits) {
-        culprits.retain(|culprit| culprit.cause == Cause::SlowDisk);
-        if culprits.is_empty() {
-            return Vec::new();
-        }
-    }
     if culprits.is_empty() {
         culprits = starved_voters(leader, now);
     }
@@ -118,8 +116,14 @@ fn starts_of_missed_periods<'a>(
     starts
 }
 
-/// Whether the leader's latest commits meet the objective again.
-fn has_recovered(leader: &str, now: &ClusterView, window: &Window, limits: &Limits) -> bool {
+/// Whether a voter's link was slow enough to explain `commit_ms` in the round `start`, and has lost half its delay since.
+fn has_link_eased(start: &ClusterView, now: &ClusterView, commit_ms: f64) -> bool {
+    let delays_ms = |voter: &String| link_delay_ms(start, voter).zip(link_delay_ms(now, voter));
+    let mut delays = now.quorum.voters.iter().filter_map(delays_ms);
+    delays.any(|(then_ms, now_ms)| then_ms >= commit_ms * EXPLAINING_SHARE && now_ms < then_ms / 2.0)
+}
+
+fn are_latest_commits_fast(leader: &str, now: &ClusterView, window: &Window, limits: &Limits) -> bool {
     let latest_ms = window.back_from(now).find_map(|start| median_commit_ms(start, now, leader));
     latest_ms.is_some_and(|median_ms| median_ms <= limits.commit_ms)
 }

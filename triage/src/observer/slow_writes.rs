@@ -120,6 +120,14 @@ fn the_trailing_average_of_a_recovered_network_blames_nobody() {
 }
 
 #[test]
+fn one_round_of_fast_writes_does_not_end_a_finding_about_a_busy_host() {
+    let starved = |answers: &mut Answers| answers.service(1).cpu_wait_percent = 45.0;
+    let mut site = Site::new(1);
+    site.rounds(12, 300.0, [1.0; 3], starved);
+    assert_warns(&site.rounds(1, 2.0, [1.0; 3], starved), Cpu, &[1]);
+}
+
+#[test]
 fn a_busy_host_is_blamed_only_if_no_disk_explains_the_delay() {
     let starved = |answers: &mut Answers| answers.service(1).cpu_wait_percent = 45.0;
     assert_warns(&Site::new(1).rounds(12, 300.0, [20.0, 1.0, 1.0], starved), Cpu, &[1]);
