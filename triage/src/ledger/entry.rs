@@ -165,10 +165,13 @@ impl Entry {
         }
 
         let subject = finding.subject();
+
+        // A fault that has returned before is remembered from the end of its finding, as its pauses were measured.
+        let has_returned = self.flapping.has_returned();
         let detected_at = detected
             .iter()
             .filter(|found| found.subject().cause == subject.cause && found.subject().shares_key(subject))
-            .map(|found| found.last_event_at.unwrap_or(at))
+            .map(|found| found.last_event_at.filter(|_| !has_returned).unwrap_or(at))
             .max();
         let is_detected = detected_at.is_some();
 
