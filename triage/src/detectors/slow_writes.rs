@@ -106,8 +106,8 @@ fn starts_of_missed_periods<'a>(
             continue;
         }
 
-        let Some(median_ms) = median_commit_ms(start, end, leader) else { continue };
-        if median_ms <= limits.commit_ms {
+        let Some(commits) = enough_commits(start, end, leader) else { continue };
+        if meets_objective(&commits, 0.5, limits) {
             break;
         }
         starts.push(start);
@@ -123,16 +123,21 @@ fn has_link_eased(start: &ClusterView, now: &ClusterView, commit_ms: f64) -> boo
     delays.any(|(then_ms, now_ms)| then_ms >= commit_ms * EXPLAINING_SHARE && now_ms < then_ms / 2.0)
 }
 
+/// Whether a quarter of the latest commits meet the objective. The others may have begun before a recovery.
 fn are_latest_commits_fast(leader: &str, now: &ClusterView, window: &Window, limits: &Limits) -> bool {
-    let latest_ms = window.back_from(now).find_map(|start| median_commit_ms(start, now, leader));
-    latest_ms.is_some_and(|median_ms| median_ms <= limits.commit_ms)
+    let latest = window.back_from(now).find_map(|start| enough_commits(start, now, leader));
+    latest.is_some_and(|commits| meets_objective(&commits, 0.25, limits))
 }
 
-/// The median time of the leader's commits between two rounds. `None` if they are too few.
-fn median_commit_ms(start: &ClusterView, end: &ClusterView, leader: &str) -> Option<f64> {
-    let commits = recorded_between(start, end, leader, |performance| &performance.commit)?;
-    let median_seconds = commits.quantile(0.5)?;
-    (commits.count() >= LEAST_COMMITS).then_some(median_seconds * 1e3)
+/// The leader's commits between two rounds, unless they are too few to judge.
+fn enough_commits(start: &ClusterView, end: &ClusterView, leader: &str) -> Option<Latency> {
+    let commits = recorded_between(start, end, leader, |performance| &performance.commit);
+    commits.filter(|commits| commits.count() >= LEAST_COMMITS)
+}
+
+/// Whether this `share` of the commits meets the objective.
+fn meets_objective(commits: &Latency, share: f64, limits: &Limits) -> bool {
+    commits.quantile(share).is_none_or(|seconds| seconds * 1e3 <= limits.commit_ms)
 }
 
 /// The durations that one process of the node recorded between two rounds.

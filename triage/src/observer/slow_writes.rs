@@ -115,6 +115,9 @@ fn the_trailing_average_of_a_recovered_network_blames_nobody() {
     for trailing_ms in [130.0, 20.0] {
         let mut site = Site::new(1);
         assert!(!site.rounds(40, 400.0, [1.0; 3], round_trips(400.0)).findings.is_empty());
+
+        // Most commits of the next round began before the recovery.
+        record(&mut site.commits, 4, 400.0);
         assert_eq!(site.rounds(1, 2.0, [1.0; 3], round_trips(trailing_ms)).findings, []);
     }
 }
