@@ -10,6 +10,7 @@ use crate::links::{Links, State};
 use crate::process::{self, ChildProcess, Lifetime, ProcessRef};
 use crate::{Error, wait};
 use api::cluster::{PartHealth, Role, Status};
+use api::history::HistoryStatus;
 use client::{Client, Repeat};
 use rand::RngExt;
 use rustix::process::Signal;
@@ -348,7 +349,10 @@ impl Injector {
             let log = std::fs::read_to_string(&place.log_file).map_err(|e| e.to_string())?;
             let rebuilds = log.matches("the database was rebuilt from memory").count();
             let health: PartHealth = wait::get(&self.http, &url).await?;
-            match health.healthy && Some(rebuilds) > earlier {
+
+            // While a rebuilt database is being filled, a check waits, and the trial could end before it has run.
+            let is_sound = health.healthy && HistoryStatus::of(&health).is_whole();
+            match is_sound && Some(rebuilds) > earlier {
                 true => Ok(rebuilds),
                 false => Err(format!("{:?}", health.details)),
             }
