@@ -11,6 +11,7 @@ mod client_b4aa6a8;
 mod client_f4b3bc8;
 mod client_v0_3_0;
 mod client_v0_4_0;
+mod client_v0_5_0;
 
 use std::process::Command;
 use testbed::Cluster;
@@ -64,6 +65,7 @@ release!(release_b4aa6a8, "b4aa6a8");
 release!(release_32810c5, "32810c5");
 release!(release_v0_3_0, "v0.3.0");
 release!(release_v0_4_0, "v0.4.0");
+release!(release_v0_5_0, "v0.5.0");
 
 #[tokio::test]
 async fn the_rust_client_of_each_release_works() {
@@ -75,4 +77,5 @@ async fn the_rust_client_of_each_release_works() {
     client_32810c5::run(cluster.addresses()).await.unwrap();
     client_v0_3_0::run(cluster.addresses()).await.unwrap();
     client_v0_4_0::run(cluster.addresses()).await.unwrap();
+    client_v0_5_0::run(cluster.addresses()).await.unwrap();
 }
