@@ -330,8 +330,11 @@ impl Injector {
     /// What an operator would check first. Its answer is not awaited: a node that finds damage reports it
     /// elsewhere, and may break the connection.
     fn verify(&self, place: &NodePlace) {
-        let order = self.http.post(place.url("/api/admin/verify")).timeout(LIMIT).json(&json!({}));
-        tokio::spawn(order.send());
+        tokio::spawn(self.verify_order(place).send());
+    }
+
+    fn verify_order(&self, place: &NodePlace) -> reqwest::RequestBuilder {
+        self.http.post(place.url("/api/admin/verify")).timeout(LIMIT).json(&json!({}))
     }
 
     /// Damages the database under the process, once the node has rebuilt it more than `earlier` times, and returns
@@ -359,7 +362,18 @@ impl Injector {
         });
         let rebuilds = found.await?;
         how.does(&file)?;
-        self.verify(place);
+
+        // The check begins with a checkpoint, which may write all damaged blocks of so small a file anew. There is no
+        // fault then, so the file is damaged once more. The trial's times count from the first attempt.
+        let [check, second_check] = [self.verify_order(place), self.verify_order(place)];
+        tokio::spawn(async move {
+            let answer: Value = check.send().await.ok()?.json().await.ok()?;
+            if answer["sound"] == true {
+                how.does(&file).ok()?;
+                second_check.send().await.ok()?;
+            }
+            Some(())
+        });
         Ok(rebuilds)
     }
 
