@@ -64,6 +64,9 @@ def main() -> int:
     parser.add_argument("--page", type=Path, default=ROOT / "docs/benchmarks.md", help="the page to rewrite")
     options = parser.parse_args()
 
+    if not options.page.is_file():
+        parser.error(f"there is no page {options.page}")
+
     page = options.page.read_text()
     blocks = [(section_of(page, block.start()), block) for block in MEASURED.finditer(page)]
     names = list(dict.fromkeys(section for section, _ in blocks))
@@ -104,7 +107,7 @@ def main() -> int:
 
     print(f"rewrote the results of {len(rewritten)} of {len(chosen)} blocks in {options.page}")
     for command in failed:
-        print(f"failed, or missed an aim: {command}", file=sys.stderr)
+        print(f"failed, printed no table, or missed an aim: {command}", file=sys.stderr)
     return 1 if failed else 0
 
 
