@@ -32,40 +32,43 @@ fn check(release: &str, name: &str) {
     }
 }
 
+/// The tests of one release. Those that take minutes are in the module `$long`, which is `slow` for the older releases.
 macro_rules! release {
-    ($module:ident, $fixture:literal) => {
+    ($module:ident, $fixture:literal, $long:ident) => {
         mod $module {
             #[test]
             fn its_data_opens_whole() {
-                super::check($fixture, "data");
-            }
-
-            #[test]
-            fn a_kill_during_the_first_start_loses_nothing() {
-                super::check($fixture, "interrupted");
+                crate::check($fixture, "data");
             }
 
             #[test]
             fn its_backup_is_restored() {
-                super::check($fixture, "backup");
+                crate::check($fixture, "backup");
             }
 
-            #[test]
-            fn its_interfaces_audit_and_history_are_kept() {
-                super::check($fixture, "interfaces");
+            mod $long {
+                #[test]
+                fn a_kill_during_the_first_start_loses_nothing() {
+                    crate::check($fixture, "interrupted");
+                }
+
+                #[test]
+                fn its_interfaces_audit_and_history_are_kept() {
+                    crate::check($fixture, "interfaces");
+                }
             }
         }
     };
 }
 
-release!(release_f4b3bc8, "f4b3bc8");
-release!(release_7f9347b, "7f9347b");
-release!(release_d1965f2, "d1965f2");
-release!(release_b4aa6a8, "b4aa6a8");
-release!(release_32810c5, "32810c5");
-release!(release_v0_3_0, "v0.3.0");
-release!(release_v0_4_0, "v0.4.0");
-release!(release_v0_5_0, "v0.5.0");
+release!(release_f4b3bc8, "f4b3bc8", slow);
+release!(release_7f9347b, "7f9347b", slow);
+release!(release_d1965f2, "d1965f2", slow);
+release!(release_b4aa6a8, "b4aa6a8", slow);
+release!(release_32810c5, "32810c5", slow);
+release!(release_v0_3_0, "v0.3.0", slow);
+release!(release_v0_4_0, "v0.4.0", recent);
+release!(release_v0_5_0, "v0.5.0", recent);
 
 #[tokio::test]
 async fn the_rust_client_of_each_release_works() {
