@@ -641,7 +641,7 @@ spec:
         - alert: HoldfastTermDivergence
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="term_divergence"} > 0
-          keep_firing_for: 10m
+          keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
             wakes: recovery
@@ -669,7 +669,7 @@ spec:
         - alert: HoldfastDeadlock
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="deadlock"} > 0
-          keep_firing_for: 5m
+          keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
             wakes: recovery
@@ -697,7 +697,7 @@ spec:
         - alert: HoldfastSlowFollower
           expr: |
             cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="slow_follower"} > 0
-          keep_firing_for: 5m
+          keep_firing_for: 1m
           labels:
             severity: '{{ $labels.severity }}'
             wakes: recovery

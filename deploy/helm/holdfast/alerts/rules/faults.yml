@@ -297,8 +297,7 @@ groups:
       - alert: HoldfastTermDivergence
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="term_divergence"} > 0
-        # A starved host causes elections now and then: that is one page.
-        keep_firing_for: 10m
+        keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
@@ -328,8 +327,7 @@ groups:
       - alert: HoldfastDeadlock
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="deadlock"} > 0
-        # A sick node comes and goes: that is one page.
-        keep_firing_for: 5m
+        keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
@@ -359,8 +357,7 @@ groups:
       - alert: HoldfastSlowFollower
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="slow_follower"} > 0
-        # A sick node comes and goes: that is one page.
-        keep_firing_for: 5m
+        keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
