@@ -114,12 +114,15 @@ impl Audit {
         Audit { dir: dir.to_owned(), file, bytes, max_bytes: MAX_FILE_BYTES, tail, history }
     }
 
-    /// Appends a record and syncs it.
+    /// Appends a record and syncs it. After an error the record does not count, so the caller may write it again.
     pub fn write(&mut self, record: Record) -> Result<(), RecoveryError> {
         let path = log_path(&self.dir);
         if self.is_displaced() {
             program::passing!(warn, path = %path.display(), "the audit log was moved or cut; beginning a new one");
             paths::folder(&self.dir).map_err(|e| RecoveryError::file("can't create", &self.dir, e))?;
+            self.rotate(record.at)?;
+        }
+        if self.file.is_some() && self.bytes > self.max_bytes {
             self.rotate(record.at)?;
         }
 
@@ -139,12 +142,7 @@ impl Audit {
         if self.tail.len() >= MAX_TAIL {
             self.tail.pop_front();
         }
-        let at = record.at;
         self.tail.push_back(record);
-
-        if self.file.is_some() && self.bytes > self.max_bytes {
-            self.rotate(at)?;
-        }
         self.reserve_space();
         Ok(())
     }
@@ -339,6 +337,26 @@ mod tests {
         record.kind = Some(FaultKind::ProcessCrash);
         record.nodes = vec!["n1".into()];
         record
+    }
+
+    #[test]
+    fn an_outcome_that_is_written_again_after_a_failed_rotation_counts_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut audit = Audit::open(dir.path(), at(1)).unwrap();
+        audit.write(crash(1, Phase::Seen)).unwrap();
+        audit.write(crash(2, Phase::Intent)).unwrap();
+        let failed = Record { outcome: Some(Outcome::Failed), ..crash(3, Phase::Outcome) };
+
+        // The file is full, and its successor can't be created.
+        audit.max_bytes = audit.bytes - 1;
+        let obstacle = dir.path().join("audit.jsonl.new");
+        std::fs::create_dir(&obstacle).unwrap();
+        audit.write(failed.clone()).unwrap_err();
+        assert_eq!(audit.history().attempts_for("process_crash/n1").failures, 0);
+
+        std::fs::remove_dir(&obstacle).unwrap();
+        audit.write(failed).unwrap();
+        assert_eq!(audit.history().attempts_for("process_crash/n1").failures, 1);
     }
 
     #[test]
