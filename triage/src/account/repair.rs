@@ -76,6 +76,7 @@ fn status(situation: &Situation<'_>, no_repair: Option<String>) -> Status {
     if !needs_operator {
         return match report {
             Some(report) => while_daemon_handles_it(report),
+            None if finding.is_probation() => repair(RepairProgress::NotNeeded, "None is needed"),
             None if finding.severity == Severity::Info || finding.project().is_some() => match no_repair {
                 Some(reason) => not_tried(&reason),
                 None => repair(RepairProgress::NotNeeded, "None is needed"),

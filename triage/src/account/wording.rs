@@ -41,6 +41,7 @@ pub(super) fn of(situation: &Situation<'_>) -> Wording {
                 ..Wording::default()
             }
         }
+        Detail::WorkersReleased(ids) => of_released_workers(ids),
         Detail::RedProject(project) => super::setbacks::of_red_project(project, view),
         Detail::LastWords(words) => super::last_words::wording(finding, words, view),
         Detail::StalledStart(stage) => super::stalled_start::wording(finding, *stage),
@@ -49,6 +50,17 @@ pub(super) fn of(situation: &Situation<'_>) -> Wording {
             .or_else(|| super::particulars::wording(situation))
             .or_else(|| super::refusal::of_clients(finding))
             .unwrap_or_default(),
+    }
+}
+
+fn of_released_workers(ids: &[String]) -> Wording {
+    let title = "[Worker|Workers] NAMES could not run tasks, and [has|have] just been let back into service";
+    let advice = "Unless you have fixed the error that the evidence names, look for it on the worker's host.";
+    Wording {
+        title: Some(program::headline::fill(title, "NAMES", ids, "")),
+        impact: Some("None at present, but the fault may return.".to_owned()),
+        no_repair: None,
+        next_step: Some(NextStep::by_hand(advice)),
     }
 }
 

@@ -104,8 +104,9 @@ fn explains(root: &Finding, condition: &StatedCondition, view: &ClusterView) -> 
 
     // What a worker reports of itself belongs to the incident about that worker.
     let cause = root.cause;
+    let is_released = |id| matches!(&root.detail, Detail::WorkersReleased(ids) if ids.contains(id));
     if let Some(worker_id) = &condition.worker_id
-        && view.workers_named_by(cause).contains(worker_id)
+        && (view.workers_named_by(cause).contains(worker_id) || is_released(worker_id))
     {
         return true;
     }

@@ -26,6 +26,8 @@ pub enum Detail {
     WorkersStopped,
     /// Tasks wait for these workers, which were lost.
     WorkersLost(Vec<String>),
+    /// These workers are no longer held, but still report the trouble that they have had. The incident only cools.
+    WorkersReleased(Vec<String>),
     /// The busy workers say that their calls to the nodes fail.
     WorkersCutOff,
     /// The runs of this project stay red. That is for its developers, and no part of any other incident.

@@ -318,6 +318,11 @@ impl Finding {
         Some(project)
     }
 
+    /// Whether its workers are back in service, so that it is shown only in case they relapse.
+    pub fn is_probation(&self) -> bool {
+        matches!(self.detail, Detail::WorkersReleased(_))
+    }
+
     /// Whether somebody must be notified of its incident. A red project is for its developers, and so needs no operator.
     pub(crate) fn needs_person(&self, needs_operator: bool) -> bool {
         needs_operator || self.project().is_some()
@@ -343,6 +348,9 @@ impl Finding {
         }
         if let Some(project) = self.project() {
             return format!("runs of {project} are red");
+        }
+        if self.is_probation() {
+            return "worker released".to_owned();
         }
         self.titled_as()
             .map_or_else(|| self.kind.as_str().replace('_', " "), |cause| cause.title().to_owned())

@@ -86,6 +86,8 @@ impl Ledger {
         for (index, entry) in self.entries.iter_mut().enumerate() {
             if !entry.is_note() {
                 let incident = shown.iter().find(|(shown, _)| *shown == index).map(|(_, incident)| incident);
+                // A probation is a pause. It neither adds to the wait for a person, nor starts it over.
+                let incident = incident.filter(|incident| !incident.finding.is_probation());
                 let escalation = incident.map(|incident| life::escalation_of(&incident.finding));
                 entry.life.ask(escalation, incident.is_some_and(Assessment::needs_person), patience, view.at);
             }

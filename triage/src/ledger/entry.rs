@@ -38,6 +38,8 @@ pub(super) struct Detection {
     pub(super) at: Timestamp,
     /// The first line of the detectors' evidence.
     pub(super) evidence: String,
+    /// The workers that they blamed.
+    pub(super) workers: Vec<String>,
 }
 
 /// What the ledger remembers of one incident, or of one note.
@@ -153,8 +155,9 @@ impl Entry {
         incident: &mut Assessment,
         detected: &[Finding],
         max_gap_rounds: u32,
-        at: Timestamp,
+        view: &ClusterView,
     ) {
+        let at = view.at;
         let needs_person = incident.needs_person();
 
         // A finding that was missing for only a few rounds keeps its beginning.
@@ -184,7 +187,8 @@ impl Entry {
 
         if let Some(detected_at) = detected_at {
             let evidence = finding.evidence.first().cloned().unwrap_or_default();
-            self.last_detection = Some(Detection { at: detected_at, evidence });
+            let workers = view.workers_named_by(finding.cause).into_iter().cloned().collect();
+            self.last_detection = Some(Detection { at: detected_at, evidence, workers });
         }
         if let Some(error) = StartError::of_failure(finding) {
             self.failed_start = Some((at, error));

@@ -117,7 +117,8 @@ impl<'a> Grader<'a> {
             Some(entry) if self.is_harmless_pause(&finding, entry, flapping) => !entry.has_needed_operator(),
             _ => self.is_in_hand(&finding, repair),
         };
-        let is_for_operators = finding.severity > Severity::Info && finding.project().is_none();
+        let is_for_operators =
+            finding.severity > Severity::Info && finding.project().is_none() && !finding.is_probation();
         let needs_operator = is_for_operators && (is_beyond_daemons || is_overdue || !is_in_hand);
 
         Assessment {

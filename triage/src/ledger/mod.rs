@@ -215,7 +215,7 @@ impl Ledger {
             if claims.iter().any(|claim| claim.is_cooling && claim.is_source_of(&incident.finding)) {
                 remembered.push(index);
             }
-            entry.show(&mut incident, detected, self.max_gap_rounds, view.at);
+            entry.show(&mut incident, detected, self.max_gap_rounds, view);
             shown.push((index, incident));
         }
 

@@ -16,8 +16,8 @@ const UNMEASURED_LINK_SECONDS: f64 = 60.0;
 const UNANSWERED_SECONDS: f64 = 15.0;
 
 impl Entry {
-    /// The finding that keeps this incident visible although this round's detectors did not find it. Either the
-    /// fault comes and goes, or it is one of a disk whose node does not write enough to show it.
+    /// The finding that keeps this incident visible although this round's detectors did not find it: the fault comes
+    /// and goes, its worker still reports it, or it is one of a disk whose node does not write enough to show it.
     pub(super) fn remembered(&self, view: &ClusterView, detected: &[Finding]) -> Option<Finding> {
         // A stored record ends when the daemon's plan does, and that may be during a pause of an intermittent fault. So
         // the end is ignored as long as every round still shows the incident.
@@ -35,6 +35,9 @@ impl Entry {
         let why = if may_persist && is_unchallenged() {
             finding.severity = finding.severity.min(Severity::Warning);
             "as last seen; it comes and goes"
+        } else if self.are_workers_on_probation(detection, detected, view) && is_unchallenged() {
+            finding.detail = Detail::WorkersReleased(detection.workers.clone());
+            "as last seen; the hold has ended"
         } else if self.is_disk_unmeasured(detection, view) && is_unchallenged() {
             "as last seen; there is still no leader"
         } else if matches!(finding.cause, Cause::DiskFull | Cause::DiskLow) {
@@ -73,6 +76,28 @@ impl Entry {
             && found.detail == Detail::OneLink
             && matches!(&self.finding.nodes[..], [node] if found.names(node));
         is_its_link && self.flapping.is_packet_loss() && self.remembered(view, &[]).is_some()
+    }
+
+    /// Whether the incident's workers have just been released, and one still reports trouble. One passed task releases a
+    /// worker, so this may be only the first pause of its fault.
+    fn are_workers_on_probation(
+        &self,
+        detection: &Detection,
+        detected: &[Finding],
+        view: &ClusterView,
+    ) -> bool {
+        // Without a leader, the release is not known for sure.
+        let is_released = self.finding.cause == Cause::WorkerHeld && view.leader.is_some();
+        let is_cooling = view.at.duration_since(detection.at) < self.cooling_period();
+
+        // A graver condition than a note needs an incident of its own.
+        let is_from_its_worker = |found: &&Finding| {
+            let reporter = found.condition.as_ref().and_then(|condition| condition.worker_id.as_ref());
+            reporter.is_some_and(|worker| detection.workers.contains(worker))
+        };
+        let gravest = detected.iter().filter(is_from_its_worker).map(|found| found.severity).max();
+
+        is_released && is_cooling && gravest == Some(Severity::Info)
     }
 
     /// Whether the incident is about a faulty or slow link, and the reports or echoes that would show it don't get through.

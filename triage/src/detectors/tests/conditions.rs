@@ -3,7 +3,7 @@
 use crate::Severity;
 use crate::detectors::Limits;
 use crate::fixture::{Answers, reports};
-use crate::observer::Observer;
+use crate::observer::{Observer, Round};
 use crate::verdict::{IncidentSummary, Verdict};
 use api::cluster::Role;
 use api::condition::{Condition, Program, Statement};
@@ -293,5 +293,40 @@ fn a_workers_condition_is_part_of_the_incident_about_that_worker() {
         });
 
         assert_eq!(incidents.len(), entries, "{incidents:#?}");
+    }
+}
+
+/// The rounds in which w1 is held for 12 s and then released, while `reporter` goes on stating that it can't prepare files.
+fn rounds_around_a_release(reporter: &str) -> Vec<Round> {
+    let mut observer = Observer::new(Limits::default(), 1.0);
+    let round = |second: u32| {
+        let mut answers = Answers::healthy(3, 1, 7, second.into());
+        if second >= 6 {
+            state(&mut answers, 1, Program::Worker, reporter, Reason::CannotPrepare, "files");
+        }
+        for n in (1..=3).filter(|_| (6..18).contains(&second)) {
+            answers.report(n).status.held_workers.insert("w1".into(), "read-only".into());
+        }
+        observer.observe_reports(&answers.0, reports::after(second.into()))
+    };
+    (0..60).map(round).collect()
+}
+
+#[test]
+fn a_released_workers_incident_cools_in_view_while_it_reports_trouble_and_pages_nobody_for_that() {
+    for (reporter, end) in [("w1", 47), ("w2", 18)] {
+        let rounds = rounds_around_a_release(reporter);
+
+        let ended_at = rounds.iter().position(|round| !round.closed.is_empty());
+        assert_eq!(ended_at, Some(end), "{reporter}");
+        for round in &rounds[18..end] {
+            let [incident] = &round.incidents[..] else { panic!("{:#?}", round.incidents) };
+            assert!(incident.finding.is_probation() && incident.facts.is_cooling, "{incident:#?}");
+            // Daemons adopt what needs an operator, and would page about it.
+            assert!(!incident.needs_operator, "{incident:#?}");
+        }
+        let mut unclosed = rounds.iter().flat_map(|round| &round.unclosed);
+        assert!(unclosed.all(|incident| incident.escalations.is_empty()), "{reporter}");
+        assert_eq!(rounds[49].unclosed, [], "{reporter}");
     }
 }

@@ -154,7 +154,8 @@ impl ServiceHealth {
             let is_address_blocked = finding.cause == crate::Cause::ClientPath && finding.nodes.is_empty();
             let are_clients_hit =
                 is_caller_refused || is_address_blocked || finding.detail == Detail::SlowWrites;
-            finding.severity > Severity::Info && (finding.cause.is(Property::AffectsRuns) || are_clients_hit)
+            let are_runs_hit = finding.cause.is(Property::AffectsRuns) && !finding.is_probation();
+            finding.severity > Severity::Info && (are_runs_hit || are_clients_hit)
         };
         let Some(finding) = findings.into_iter().find(affects_runs) else { return };
 
