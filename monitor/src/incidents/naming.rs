@@ -56,14 +56,18 @@ impl IncidentRecord {
             && finding.nodes.iter().all(|node| self.nodes.contains(node))
     }
 
-    /// Gives the record the finding's cause, evidence and title. If the cause is unchanged, the record also keeps its
-    /// earlier nodes, unless the fault is in a network link.
+    /// Gives the record the finding's cause, evidence and title. The record also keeps its earlier nodes if they have had
+    /// that cause too, unless the fault is in a network link.
     pub(super) fn update_from_finding(&mut self, finding: &Finding) {
         let is_same_cause = self.cause == Some(finding.cause);
         // The first rounds after a link breaks may blame the wrong end of it. So the latest finding replaces the nodes.
         let is_link_fault = finding.cause.place() == Place::Network && finding.cause != Cause::Unreachable;
         let mut nodes = BTreeSet::from_iter(finding.nodes.iter().cloned());
-        if is_same_cause && !is_link_fault {
+        // A disk that has stalled, or was too slow for an election, was also slow.
+        let were_disks_slow =
+            matches!(self.cause, Some(Cause::DiskStalled | Cause::SlowDisks | Cause::SlowDisk));
+        let are_disks_slow = matches!(finding.cause, Cause::SlowDisks | Cause::SlowDisk);
+        if (is_same_cause && !is_link_fault) || (were_disks_slow && are_disks_slow) {
             nodes.extend(self.nodes.drain(..));
         }
         if !is_same_cause {
@@ -171,7 +175,7 @@ impl TrackedIncident {
         if is_contradicted && !self.has_contradiction_lasted(view.at) {
             // The record keeps its name for the time being, and only its severity may rise.
             self.record.severity = self.record.severity.max(finding.severity);
-        } else if !self.keeps_cause(finding) {
+        } else if !self.keeps_cause(finding) && !finding.is_probation() {
             let earlier_name = RecordName::of(&self.record);
             self.record.update_from_incident(incident);
             if earlier_name != RecordName::of(&self.record) {

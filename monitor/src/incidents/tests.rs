@@ -141,6 +141,47 @@ async fn an_outage_is_charged_to_its_cause_and_not_to_what_is_merely_open() {
     assert_eq!(refused, [207, 0]);
 }
 
+#[test]
+fn a_record_keeps_every_disk_that_was_slow_but_calls_none_stalled_that_was_not() {
+    let finding = |cause, nodes: &[&str]| {
+        Finding::first_seen(
+            cause,
+            nodes.iter().map(|node| node.to_string()).collect(),
+            Vec::new(),
+            after(0.0),
+        )
+    };
+    let mut record = IncidentRecord::new(&finding(Cause::SlowDisks, &["a", "b", "c"]), after(0.0));
+
+    record.update_from_finding(&finding(Cause::SlowDisk, &["a", "b"]));
+    assert_eq!(record.nodes, ["a", "b", "c"]);
+
+    record.update_from_finding(&finding(Cause::DiskStalled, &["a"]));
+    assert_eq!(record.nodes, ["a"]);
+}
+
+#[tokio::test]
+async fn a_record_still_names_its_worker_after_a_release() {
+    let report_trouble = |answers: &mut Answers| {
+        let stated = json!({"statements": [{"program": "worker", "name": "w1", "conditions": [{
+            "reason": "cannot_prepare", "area": "other", "since": after(0.0), "message": "no space",
+            "remedy": "Free some.", "needs_operator": false}]}]});
+        answers.0[0].stated = serde_json::from_value(stated).unwrap();
+    };
+    let mut watch = Watch::start().await;
+
+    watch.rounds(12, |answers| {
+        report_trouble(answers);
+        (1..=3)
+            .for_each(|n| _ = answers.report(n).status.held_workers.insert("w1".into(), "no space".into()));
+    });
+    watch.rounds(5, report_trouble);
+    assert_eq!(watch.summary(), ["Worker w1 can't run its tasks, so other workers run them: Ongoing, 0"]);
+
+    watch.rounds(1, |_| {});
+    assert_eq!(watch.summary(), ["Worker w1 can't run its tasks, so other workers run them: Resolved, 0"]);
+}
+
 #[tokio::test]
 async fn a_record_is_resolved_only_once_its_fault_can_no_longer_continue_it() {
     let cut_off = |answers: &mut Answers| _ = answers.cut(1, 3).cut(3, 1).cut(2, 3).cut(3, 2);
