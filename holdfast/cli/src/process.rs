@@ -44,7 +44,7 @@ pub fn main() -> ExitCode {
 
     let declared = connection::with_addresses(
         help::completed(HoldfastArguments::command()),
-        cli_base::running_stack::addresses,
+        cli_base::running_stack::all_addresses,
     );
     match parse_as::<HoldfastArguments>(declared).command {
         HoldfastCommand::Own(command) => command.run_as_process(),
@@ -89,7 +89,7 @@ pub fn parse<Arguments: clap::Parser>() -> Arguments {
     let is_subcommand =
         std::env::args_os().nth(1).is_some_and(|word| declared.find_subcommand(word).is_some());
     if is_subcommand {
-        declared = connection::with_addresses(declared, || None);
+        declared = connection::with_addresses(declared, Vec::new);
     }
     parse_as(declared)
 }

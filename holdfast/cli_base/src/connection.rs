@@ -32,6 +32,14 @@ pub struct Addresses {
     pub monitor: Option<String>,
 }
 
+impl Addresses {
+    /// Whether `nodes` are some of these nodes.
+    fn has_nodes(&self, nodes: &[String]) -> bool {
+        let is_known = |node: &String| list(&self.coordinators).any(|known| is_same(known, node));
+        !nodes.is_empty() && nodes.iter().all(is_known)
+    }
+}
+
 /// The value of an environment variable, without quotes around it. An empty value counts as unset.
 pub(crate) fn variable(name: &str) -> Option<String> {
     let raw = std::env::var(name).ok()?;
@@ -102,10 +110,10 @@ pub fn typed_flags(cluster: &ClusterArgs) -> String {
     flags
 }
 
-/// Gives every command the profile's addresses as defaults, or those of `fallback` if there is no profile.
+/// Gives every command the profile's addresses as defaults, or the first fitting ones of `fallback` if there is no profile.
 ///
-/// If the user gave nodes that are not in the profile, the built-in defaults stay.
-pub fn with_addresses(mut command: clap::Command, fallback: fn() -> Option<Addresses>) -> clap::Command {
+/// If the user gave nodes that are not among those addresses, the built-in defaults stay.
+pub fn with_addresses(mut command: clap::Command, fallback: fn() -> Vec<Addresses>) -> clap::Command {
     let Some(addresses) = default_addresses(fallback) else { return command };
 
     let defaults = [
@@ -124,16 +132,17 @@ pub fn with_addresses(mut command: clap::Command, fallback: fn() -> Option<Addre
 }
 
 /// The addresses that [`with_addresses`] sets as defaults, or `None` if the built-in defaults stay.
-fn default_addresses(fallback: fn() -> Option<Addresses>) -> Option<Addresses> {
+fn default_addresses(fallback: fn() -> Vec<Addresses>) -> Option<Addresses> {
     let given = given_nodes().map(|nodes| Vec::from_iter(list(&nodes).map(with_scheme)));
 
     // A broken profile gives no defaults. `profile_if` reports it when the command connects.
     let Ok(profile) = profile::current() else { return None };
-    let Some(profile) = profile else {
-        return if given.is_none() { fallback() } else { None };
-    };
 
-    // Nodes that are not in the profile may be another cluster, which has its own monitor and daemons.
+    // Unknown nodes may be another cluster, which has its own monitor and daemons.
+    let Some(profile) = profile else {
+        let is_meant = |stack: &Addresses| given.as_deref().is_none_or(|nodes| stack.has_nodes(nodes));
+        return fallback().into_iter().find(is_meant);
+    };
     if given.is_some_and(|nodes| !profile.has_nodes(&nodes)) {
         return None;
     }

@@ -8,13 +8,21 @@ use std::path::PathBuf;
 
 /// The addresses of the running stack.
 pub fn addresses() -> Option<Addresses> {
-    let Record { layout, .. } = registry::running()?;
+    registry::running().map(addresses_of)
+}
+
+/// The addresses of each running stack, the newest first.
+pub fn all_addresses() -> Vec<Addresses> {
+    registry::all_running().map(addresses_of).collect()
+}
+
+fn addresses_of(Record { layout, .. }: Record) -> Addresses {
     let nodes: Vec<String> = layout.node_places().iter().map(NodePlace::address).collect();
-    Some(Addresses {
+    Addresses {
         coordinators: nodes.join(","),
         recovery: Some(format!("127.0.0.1:{}", layout.recovery_port())),
         monitor: Some(layout.monitor_url("")),
-    })
+    }
 }
 
 /// The token file of the local stack whose recovery daemon listens at `address`, if it has one.

@@ -83,14 +83,19 @@ impl User {
         User { home: tempfile::Builder::new().prefix("it's a home ").tempdir().unwrap(), base_port, _ports }
     }
 
-    fn run(&self, line: &str) -> Result<String, String> {
+    fn command(&self, line: &str) -> Command {
         let mut command = Command::new(Binaries::find().unwrap().path("holdfast").unwrap());
         command.args(line.split(' ')).current_dir(&self.home).env("HOME", self.home.path());
         for variable in ["XDG_STATE_HOME", "HOLDFAST_COORDINATORS", "HOLDFAST_RECOVERY"] {
             command.env_remove(variable);
         }
         // Meant for another cluster: three nodes could not share it.
-        process::run(command.env("HOLDFAST_DATA_DIR", "elsewhere"))
+        command.env("HOLDFAST_DATA_DIR", "elsewhere");
+        command
+    }
+
+    fn run(&self, line: &str) -> Result<String, String> {
+        process::run(&mut self.command(line))
     }
 
     #[track_caller]
@@ -143,6 +148,12 @@ async fn a_stack_is_found_repairs_a_crash_and_keeps_its_data_on_other_ports() {
     user.refused("up --detach", "holdfast down");
     assert!(user.run("status").unwrap().contains(&user.base_port.to_string()));
     user.drill("crash", "process_crash").await;
+    let incidents_beside = |port: u16| {
+        let mut command = user.command("incidents list");
+        process::run(command.env("HOLDFAST_COORDINATORS", format!("127.0.0.1:{port}")))
+    };
+    assert!(incidents_beside(user.base_port).unwrap().contains("crashed-"));
+    assert!(!incidents_beside(user.base_port + 200).unwrap_or_default().contains("crashed-"));
     user.run("settings set workers=4321").unwrap();
     user.run("repair pause").unwrap();
     user.refused("drill crash", "holdfast repair resume");
