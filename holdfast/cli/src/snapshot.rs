@@ -31,7 +31,12 @@ impl SnapshotCommand {
 
         let mut targets = Vec::new();
         for node in &self.nodes {
-            targets.push(node_name::find(&self.cluster, node).await?);
+            let target = node_name::find(&self.cluster, node).await;
+            // With etcdctl and consul, `snapshot save FILE` makes a backup.
+            if target.is_err() && node == "save" {
+                print::say("tip: `holdfast backup --out FILE` saves the cluster's data in a file");
+            }
+            targets.push(target?);
         }
         Ok(targets)
     }

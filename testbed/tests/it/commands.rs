@@ -54,6 +54,7 @@ fn every_command_works_for_people_and_for_programs() {
             (vec!["settings", "set", "unfinished_tasks=0"], 1, "unfinished_tasks"),
             (vec!["settings", "set", "nothing=1"], 1, "nothing"),
             (vec!["snapshot"], 0, "BYTES"),
+            (vec!["snapshot", "save", "backup.db"], 2, "holdfast backup --out FILE"),
             (vec!["transfer"], 0, "is the leader (before"),
             (vec!["transfer", "--to", "nobody"], 1, "not a voter"),
             (vec!["status", "--coordinators", "nonsense"], 2, "host:port"),

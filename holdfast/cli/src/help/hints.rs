@@ -24,13 +24,18 @@ const HINTS: &[(&[&str], &str)] = &[
         &["restart", "node restart"],
         "`holdfast rolling-restart NODE` restarts a node without losing the quorum",
     ),
-    (&["nodes", "ps", "node list", "node show", "node status"], "`holdfast status` shows every node"),
+    (
+        &["nodes", "ps", "cluster", "endpoint", "leader", "node list", "node show", "node status"],
+        "`holdfast status` shows every node",
+    ),
+    (&["top", "watch"], "`holdfast status --watch` keeps showing every node"),
+    (&["ui", "dashboard"], "the monitor serves the cluster view, and `holdfast up` prints its address"),
     (&["node add", "node remove", "node replace"], "`holdfast members --help` shows how to change the nodes"),
     (
-        &["log", "logs", "node log", "node logs"],
+        &["log", "logs", "node log", "node logs", "tasks log", "tasks logs"],
         "the cluster view's Logs page has the nodes' log lines, and `holdfast tasks show ID` a task's output",
     ),
-    (&["runs logs", "runs status"], "`holdfast runs show RUN` shows a run and its failures"),
+    (&["runs logs", "runs status", "runs watch"], "`holdfast runs show RUN` shows a run and its failures"),
     (&["run", "exec"], "`holdfast test pytest` runs a suite, and `holdfast submit` runs shell commands"),
     (&["alerts", "events"], "`holdfast incidents list` shows what has gone wrong"),
     (
@@ -44,6 +49,11 @@ const HINTS: &[(&[&str], &str)] = &[
     (
         &["uncordon", "node uncordon", "workers uncordon"],
         "`holdfast workers release WORKER` gives it tasks again",
+    ),
+    (&["workers show", "workers status"], "`holdfast workers list` shows every worker"),
+    (
+        &["ack", "silence", "incidents ack", "incidents resolve"],
+        "`holdfast repair ack --help` shows how to take an incident over from the daemons",
     ),
     (&["config"], "`holdfast settings get` shows the cluster's settings"),
 ];
