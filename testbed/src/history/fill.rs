@@ -4,7 +4,7 @@ use super::STALL_LIMIT;
 use super::workload::{Profile, TESTS_PER_TASK, Workload, list};
 use crate::Error;
 use api::ErrorCode;
-use api::run::RunStarted;
+use api::run::{BRANCH_LABEL, RunStarted};
 use api::worker::{LeaseAnswer, LeasedTask, ResultVerdicts};
 use client::{Client, Repeat};
 use futures_util::future::try_join_all;
@@ -75,7 +75,11 @@ impl Worker<'_> {
             return self.finish(group).await;
         }
         let (id, tests) = (self.profile.task_id(group.start), (group.end - group.start) * TESTS_PER_TASK);
-        let new = json!({"run_id": id, "name": id, "project": PROJECT, "tests": tests, "grace_seconds": 600});
+        // Every run is red, which would be an incident on any but a side branch.
+        let new = json!({
+            "run_id": id, "name": id, "project": PROJECT, "tests": tests, "grace_seconds": 600,
+            "labels": {BRANCH_LABEL: "failing-tests"},
+        });
         let RunStarted { run, .. } = post(self.client, "/api/runs", new.to_string()).await?;
         self.submit(group.clone(), Some(run)).await?;
         self.finish(group).await?;
