@@ -62,6 +62,11 @@ pub(super) fn find(
     let by_id = BTreeMap::from_iter(runs.all().iter().map(|run| (run.id.as_str(), run)));
     let mut found = Vec::new();
 
+    let errors_of = |verdict: &RunVerdict| {
+        by_id.get(verdict.spec.run_id.as_str()).copied().map(error_keys).unwrap_or_default()
+    };
+    let is_unreported = |errors: &BTreeSet<u64>| errors.is_empty() || !errors.is_subset(reported);
+
     let mut fixed_commits = BTreeSet::new();
     for ((project, branch), commits) in main_branches(verdicts, &by_id) {
         let streak = red_streak(&commits);
@@ -70,10 +75,14 @@ pub(super) fn find(
         }
 
         let Some(latest) = streak.last().and_then(|commit| commit.red_runs().next()) else { continue };
-        if streak.len() >= MIN_RUNS && now_ms < latest.ended_ms + STALE_MS {
+
+        // A commit that only faulty workers have turned red must not make a streak of the next one's own mistake.
+        let is_own_red = |commit: &&&Commit| commit.red_runs().any(|run| is_unreported(&errors_of(run)));
+        let is_long = streak.iter().rev().filter(is_own_red).take(MIN_RUNS).count() == MIN_RUNS;
+
+        if is_long && now_ms < latest.ended_ms + STALE_MS {
             let run = by_id.get(latest.spec.run_id.as_str()).copied();
-            let errors = run.map(error_keys).unwrap_or_default();
-            found.push((describe_branch(project, &branch, &streak, run), errors));
+            found.push((describe_branch(project, &branch, &streak, run), errors_of(latest)));
         }
     }
 
@@ -92,7 +101,7 @@ pub(super) fn find(
         }
     }
 
-    found.retain(|(_, errors)| errors.is_empty() || !errors.is_subset(reported));
+    found.retain(|(_, errors)| is_unreported(errors));
     found.sort_by_key(|(red, _)| earlier.iter().all(|known| known.project != red.project));
 
     let mut projects: Vec<RedProject> = Vec::new();

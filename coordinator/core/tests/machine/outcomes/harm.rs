@@ -209,6 +209,12 @@ fn red_runs_that_a_fault_of_workers_explains_are_no_second_entry() {
 
     assert!(only(&team).is_fault);
     assert_eq!(red_project(&team), None);
+
+    team.run(1, new_mistake);
+    assert_eq!(red_project(&team), None);
+
+    team.run(2, new_mistake);
+    assert!(red_project(&team).is_some());
 }
 
 fn declined_everywhere(team: &mut Team, runs: u64) {
