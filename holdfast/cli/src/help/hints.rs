@@ -36,6 +36,10 @@ const HINTS: &[(&[&str], &str)] = &[
         "the cluster view's Logs page has the nodes' log lines, and `holdfast tasks show ID` a task's output",
     ),
     (&["runs logs", "runs status", "runs watch"], "`holdfast runs show RUN` shows a run and its failures"),
+    (
+        &["run list", "run show", "run view", "run watch", "run cancel", "run rerun"],
+        "`holdfast runs --help` lists the commands for runs",
+    ),
     (&["run", "exec"], "`holdfast test pytest` runs a suite, and `holdfast submit` runs shell commands"),
     (&["alerts", "events"], "`holdfast incidents list` shows what has gone wrong"),
     (
