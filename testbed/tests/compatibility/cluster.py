@@ -17,9 +17,9 @@ ENVIRONMENT = {"PATH": "/usr/bin:/bin", "LD_LIBRARY_PATH": os.environ.get("LD_LI
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def until(what: str, look: Callable[[], Any], pause: float = 0.05) -> Any:
+def until(what: str, look: Callable[[], Any], pause: float = 0.05, seconds: float = 90) -> Any:
     """Returns the first true value of `look`."""
-    deadline = time.monotonic() + 90
+    deadline = time.monotonic() + seconds
     last: Any = None
     while time.monotonic() < deadline:
         try:

@@ -19,6 +19,9 @@ from mixed_pauses import mixed_pauses
 from record import TIMES, lease
 
 FINALIZE = "holdfast upgrade finalize"
+OBSERVERS = ("monitor", "recovery")
+# Opens an incident that the previous release detects again at once after a restart (docs/upgrade.md).
+EVERY_DISK_IS_LOW = {"disk_warn_percent": 0.2, "disk_low_percent": 0.1, "disk_plenty_mb": 10**9}
 SUITE = """
 def test_passes() -> None:
     pass
@@ -182,7 +185,7 @@ def start_worker(cluster: Cluster) -> None:
 def switch_programs(cluster: Cluster, programs: Path) -> None:
     """Restarts every process with other programs, one at a time."""
     cluster.programs = programs
-    for name in ("monitor", "recovery", *NODES):
+    for name in (*OBSERVERS, *NODES):
         cluster.stop(name)
         cluster.serve(name)
     cluster.stop("worker")
@@ -267,8 +270,12 @@ def crash_and_return(cluster: Cluster) -> str:
 
 
 def under_load(cluster: Cluster, released: Path, python: Path) -> None:
-    """Upgrades, goes back, upgrades again and finalizes, while one run follows the other."""
+    """Upgrades, goes back, upgrades again and finalizes, while one run follows the other and an incident is open."""
     current = cluster.programs
+    messages: list[Any] = []
+    cluster.configure("recovery", alerts={"webhook_url": serve_webhook(messages)})
+    for observer in OBSERVERS:
+        cluster.configure(observer, limits=EVERY_DISK_IS_LOW)
     (cluster.folder / "shop").mkdir()
     (cluster.folder / "shop/pytest.ini").touch()
     (cluster.folder / "shop/test_shop.py").write_text(LONG_SUITE)
@@ -279,6 +286,12 @@ def under_load(cluster: Cluster, released: Path, python: Path) -> None:
     cluster.ask("recovery", "/api/brake", {"on": True, "why": "the test restarts the nodes"})
     start_worker(cluster)
     released_version = machine_version(cluster)
+
+    def lasting_page() -> list[str]:
+        alerts = [alert for message in messages for alert in message["alerts"]]
+        return [alert["status"] for alert in alerts if alert["cause"] == "disk_low"]
+
+    until("the page", lasting_page)
 
     is_over = threading.Event()
     outputs: list[str] = []
@@ -313,18 +326,32 @@ def under_load(cluster: Cluster, released: Path, python: Path) -> None:
             is_over.set()
         testing.result()
 
+    assert lasting_page() == ["firing"], lasting_page()
+    for observer in OBSERVERS:
+        cluster.stop(observer)
+        cluster.configure(observer, limits={})
+        cluster.serve(observer)
+
+    # A daemon that has restarted lets the incident cool for two minutes.
+    until("the all-clear", lambda: "resolved" in lasting_page(), seconds=240)
+    assert lasting_page() == ["firing", "resolved"], lasting_page()
+
+    incidents = cluster.ask("monitor", "/api/history/incidents")["incidents"]
+    records = [one for one in incidents if one["cause"] == "disk_low"]
+    assert len(records) == 1 and records[0].get("ended_at"), records
+
     ledger.check()
     assert_equal_and_sound(cluster)
     assert len(cluster.ask("node-1", "/api/runs?limit=200")["runs"]) == len(outputs)
     print(f"{len(outputs)} runs, {len(ledger.incidents)} incidents and {len(ledger.audit)} audit records were kept")
 
 
-def serve_webhook(statuses: list[str]) -> str:
-    """Starts a webhook that appends the status of each message to `statuses`, and returns its URL."""
+def serve_webhook(messages: list[Any]) -> str:
+    """Starts a webhook that appends each message to `messages`, and returns its URL."""
 
     class Webhook(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
-            statuses.append(json.loads(self.rfile.read(int(self.headers["content-length"])))["status"])
+            messages.append(json.loads(self.rfile.read(int(self.headers["content-length"]))))
             self.send_response(204)
             self.end_headers()
 
@@ -336,8 +363,8 @@ def serve_webhook(statuses: list[str]) -> str:
 def alerts(cluster: Cluster, released: Path) -> None:
     """The released daemon and monitor open the records of alerts, and continue an incident that has some."""
     current = cluster.programs
-    statuses: list[str] = []
-    cluster.configure("recovery", alerts={"webhook_url": serve_webhook(statuses)})
+    messages: list[Any] = []
+    cluster.configure("recovery", alerts={"webhook_url": serve_webhook(messages)})
 
     def restart(name: str, programs: Path) -> None:
         cluster.stop(name)
@@ -370,8 +397,8 @@ def alerts(cluster: Cluster, released: Path) -> None:
     assert_contains(written, audit()[: len(written)], "audit")
     assert not any("damage" in record for record in audit())
     cluster.serve("node-1")
-    until("the all-clear", lambda: "resolved" in statuses)
-    assert statuses == ["firing", "resolved"], statuses
+    until("the all-clear", lambda: any(message["status"] == "resolved" for message in messages))
+    assert [message["status"] for message in messages] == ["firing", "resolved"], messages
     until("the incident's end", lambda: cluster.ask("monitor", incident)["ended_at"])
 
 
