@@ -78,7 +78,13 @@ pub(super) fn find(
 
         // A commit that only faulty workers have turned red must not make a streak of the next one's own mistake.
         let is_own_red = |commit: &&&Commit| commit.red_runs().any(|run| is_unreported(&errors_of(run)));
-        let is_long = streak.iter().rev().filter(is_own_red).take(MIN_RUNS).count() == MIN_RUNS;
+        let has_own_streak = streak.iter().rev().filter(is_own_red).take(MIN_RUNS).count() == MIN_RUNS;
+
+        // Once people know of the streak, blaming workers for its beginning must not look like a green commit.
+        let first_red_commit = Some(short(streak[0].hash));
+        let is_known =
+            earlier.iter().any(|known| known.branch.is_some() && known.first_red_commit == first_red_commit);
+        let is_long = has_own_streak || (is_known && streak.len() >= MIN_RUNS);
 
         if is_long && now_ms < latest.ended_ms + STALE_MS {
             let run = by_id.get(latest.spec.run_id.as_str()).copied();

@@ -294,7 +294,9 @@ fn conclude(
 
     let why_not_held = match outcome {
         // Such a worker spoils no verdict, and each run's question shows at no cost whether it has recovered.
-        Outcome::NotStarted | Outcome::Declined => Some("each run asks it first, and leaves it out if it fails"),
+        Outcome::NotStarted | Outcome::Declined => {
+            Some("each run asks it first, and leaves it out if it fails")
+        }
         Outcome::Skipped => Some("a commit could have asked for the skips"),
         Outcome::Unanswered => None,
         _ => ground

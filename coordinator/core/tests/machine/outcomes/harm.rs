@@ -217,6 +217,24 @@ fn red_runs_that_a_fault_of_workers_explains_are_no_second_entry() {
     assert!(red_project(&team).is_some());
 }
 
+#[test]
+fn a_red_branch_stays_reported_when_workers_get_the_blame_for_its_first_commit() {
+    let mut team = with_ci_on_main();
+    THREE.iter().for_each(|worker| team.start(worker));
+    team.run(1, refused);
+    team.run(2, new_mistake);
+    let red = red_project(&team).cloned();
+    assert!(red.is_some());
+
+    for branch in ["a", "b", "c", "d", "e"] {
+        team.labels = ci_on(branch);
+        team.run(1, refused);
+    }
+
+    assert_eq!(team.setbacks().len(), 1);
+    assert_eq!(red_project(&team), red.as_ref());
+}
+
 fn declined_everywhere(team: &mut Team, runs: u64) {
     team.unready.extend(THREE.iter().map(|worker| (*worker, Outcome::Declined)));
     team.run(runs, green);
