@@ -287,7 +287,7 @@ fn repairing_rows(round: &Round) -> Vec<Row> {
     let mut rows = Vec::new();
     for incident in round.incidents.iter().filter(|incident| !incident.needs_person()) {
         let finding = &incident.finding;
-        if finding.severity > triage::Severity::Info {
+        if finding.severity > triage::Severity::Info && !finding.is_probation() {
             for node in series::node_labels(finding, &round.view) {
                 rows.push(row(&declared::MONITOR_REPAIRING, &[finding.kind.as_str(), &node], 1));
             }

@@ -562,6 +562,10 @@ impl Recorder {
 
 /// The kind and the text of each note about an incident that this round shows.
 fn notes_about(incident: &Incident, daemon: Option<&Daemon>) -> Vec<(EntryKind, String)> {
+    if incident.finding.is_probation() {
+        return vec![(EntryKind::Detection, incident.account.title.clone())];
+    }
+
     let mut notes = vec![(EntryKind::Detection, format!("The monitor detected it: {}", incident.summary))];
     notes.extend(incident.symptoms.iter().map(|symptom| (EntryKind::Symptom, symptom.clone())));
 

@@ -195,8 +195,10 @@ impl Entry {
         }
 
         let was_in_previous_round = self.absent_rounds == 1;
-        self.waited_ms = if needs_person { Some(self.waited_ms_at(at, was_in_previous_round)) } else { None };
-        incident.waited_ms = self.waited_ms.unwrap_or(0);
+        if !finding.is_probation() {
+            self.waited_ms = needs_person.then(|| self.waited_ms_at(at, was_in_previous_round));
+        }
+        incident.waited_ms = self.waited_ms.filter(|_| needs_person).unwrap_or(0);
         incident.is_detected = is_detected;
 
         self.finding = finding.clone();

@@ -134,6 +134,11 @@ pub struct IncidentSummary {
 }
 
 impl IncidentSummary {
+    /// Whether it is shown only in case its released workers relapse, like [`Finding::is_probation`].
+    pub fn is_probation(&self) -> bool {
+        self.cause == Cause::WorkerHeld.as_str() && self.facts.is_cooling && !self.needs_operator
+    }
+
     /// The project, if the incident is about one whose runs stay red.
     pub fn project(&self) -> Option<&str> {
         self.account.as_ref()?.project.as_deref()
@@ -211,13 +216,15 @@ impl Verdict {
                 return Some(bare_claim);
             }
 
+            // A daemon that sees a relapse first must not page with the title of the release.
+            let title = incident.account.as_ref().map(|account| account.title.clone());
             Some(Claim {
                 state: if incident.needs_operator { RepairState::GivenUp } else { RepairState::InHand },
                 severity: Some(incident.severity),
                 evidence: incident.evidence.clone(),
                 instruction: incident.instruction.clone(),
                 condition: incident.facts.condition.clone(),
-                title: incident.account.as_ref().map(|account| account.title.clone()),
+                title: title.filter(|_| !incident.is_probation()),
                 is_cooling: incident.facts.is_cooling,
                 ..bare_claim
             })
@@ -236,6 +243,7 @@ impl Verdict {
             .incidents
             .iter()
             .filter(|incident| incident.severity > Severity::Info && incident.project().is_none())
+            .filter(|incident| !incident.is_probation())
             .peekable();
         let is_unexplained =
             (self.service.is_out() || self.service.work_stalled) && incidents.peek().is_none();

@@ -183,6 +183,7 @@ fn incident_severity(incident: &IncidentSummary, cause: Option<Cause>, view: &Cl
 fn describe_incident(incident: &IncidentSummary, cause: Option<Cause>) -> String {
     let title = match cause {
         None | Some(Cause::Condition) => incident.summary.as_str(),
+        Some(_) if incident.is_probation() => incident.summary.as_str(),
         Some(cause) => cause.title(),
     };
     let mut what = format!("{title}: {}", incident.evidence.join("; "));

@@ -324,6 +324,11 @@ fn a_released_workers_incident_cools_in_view_while_it_reports_trouble_and_pages_
             assert!(incident.finding.is_probation() && incident.facts.is_cooling, "{incident:#?}");
             // Daemons adopt what needs an operator, and would page about it.
             assert!(!incident.needs_operator, "{incident:#?}");
+
+            let mut verdict = Verdict::of(round);
+            assert_eq!(verdict.claims()[0].title, None);
+            verdict.service.work_stalled = true;
+            assert!(verdict.needs_operator());
         }
         let mut unclosed = rounds.iter().flat_map(|round| &round.unclosed);
         assert!(unclosed.all(|incident| incident.escalations.is_empty()), "{reporter}");
