@@ -174,7 +174,7 @@ impl Entry {
         let detected_at = detected
             .iter()
             .filter(|found| found.subject().cause == subject.cause && found.subject().shares_key(subject))
-            .map(|found| found.last_event_at.filter(|_| !has_returned).unwrap_or(at))
+            .map(|found| if has_returned { at } else { found.last_event_at.unwrap_or(at) })
             .max();
         let is_detected = detected_at.is_some();
 
@@ -198,7 +198,7 @@ impl Entry {
         if !finding.is_probation() {
             self.waited_ms = needs_person.then(|| self.waited_ms_at(at, was_in_previous_round));
         }
-        incident.waited_ms = self.waited_ms.filter(|_| needs_person).unwrap_or(0);
+        incident.waited_ms = if needs_person { self.waited_ms.unwrap_or(0) } else { 0 };
         incident.is_detected = is_detected;
 
         self.finding = finding.clone();

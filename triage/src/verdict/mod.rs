@@ -224,7 +224,7 @@ impl Verdict {
                 evidence: incident.evidence.clone(),
                 instruction: incident.instruction.clone(),
                 condition: incident.facts.condition.clone(),
-                title: title.filter(|_| !incident.is_probation()),
+                title: if incident.is_probation() { None } else { title },
                 is_cooling: incident.facts.is_cooling,
                 ..bare_claim
             })
