@@ -270,7 +270,7 @@ async fn a_cluster_keeps_its_results_and_its_protection() {
         println!("\n=== seed {seed}, event {}: {event:?} at {}", index + 1, life.nodes[0]);
         life.meet(event).await;
         life.check().await;
-        println!("pages so far: {}", life.lab.pages().lines().count());
+        assert_eq!(life.lab.pages(), "", "{event:?} needs no person");
     }
     life.end_load();
     assert_eq!(life.lab.pages(), "", "none of these events needs a person");
