@@ -89,13 +89,17 @@ end() { # FOLDER
     await test ! -e "/proc/$init"
 }
 
-# Moves this process into a new cgroup below its present one, in every hierarchy.
+# Moves this process into a new cgroup below its present one, in every hierarchy that is mounted here.
 descend() { # NAME
-    local hierarchies controller path group file
+    local hierarchies controller path hierarchy group file
     hierarchies=$(cat /proc/self/cgroup)
     while IFS=: read -r _ controller path; do
         controller=${controller#name=}
-        group=/sys/fs/cgroup/${controller:-unified}${path%/}/$1
+        hierarchy=/sys/fs/cgroup/${controller:-unified}
+        # The list also has the hierarchies that only some container has mounted, as one with systemd does.
+        [ -e "$hierarchy/cgroup.procs" ] || continue
+
+        group=$hierarchy${path%/}/$1
         mkdir -p "$group"
         echo "$group" >>"$run/cgroups"
 
