@@ -58,7 +58,7 @@ pub const ADMINISTER: RouteAccess = RouteAccess::Roles(&[Role::Admin]);
 
 /// The errors that a route returns if there is no leader, or if the leader does not answer.
 pub(crate) const NO_LEADER_ERRORS: &[ErrorCode] =
-    &[ErrorCode::NoLeader, ErrorCode::Overloaded, ErrorCode::UnknownOutcome];
+    &[ErrorCode::NoLeader, ErrorCode::Overloaded, ErrorCode::Unavailable, ErrorCode::UnknownOutcome];
 
 /// A row of the table: one method of one path. It adds to the generic [`Route`] what is specific to a node.
 #[derive(Clone)]

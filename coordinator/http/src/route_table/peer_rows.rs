@@ -3,7 +3,7 @@
 use super::{Content, Describe, Endpoint, PEERS, get, post};
 use crate::routes::tasks::Nothing;
 use crate::routes::{backup, divergence, peers, probe};
-use api::ErrorCode::{BodyTooLarge, ChangePending, InvalidState, StaleEpoch, Unavailable};
+use api::ErrorCode::{BodyTooLarge, ChangePending, InvalidState, StaleEpoch, Unavailable, UnknownEndpoint};
 use coordinator_node::raft::bootstrap::{FOUND_PATH, IDENTITY_PATH};
 use coordinator_node::raft::join::JOIN_PATH;
 use coordinator_node::raft::snapshots::SNAPSHOT_PATH;
@@ -51,10 +51,8 @@ pub(super) fn all() -> Vec<Endpoint> {
             .may_take::<Nothing>()
             .answers(200, "Its name.", Content::AnyJson)
             .refuses(&[InvalidState, Unavailable]),
-        get(SNAPSHOT_PATH, PEERS, "A snapshot file.", peers::snapshot).answers(
-            200,
-            "The file.",
-            Content::Other("application/octet-stream"),
-        ),
+        get(SNAPSHOT_PATH, PEERS, "A snapshot file.", peers::snapshot)
+            .answers(200, "The file.", Content::Other("application/octet-stream"))
+            .refuses(&[UnknownEndpoint]),
     ]
 }

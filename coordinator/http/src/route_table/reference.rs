@@ -30,10 +30,10 @@ Bodies are JSON, sent with `content-type: application/json`. Times are RFC 3339 
 const READ_OPTIONS: &str = "
 ## Read options
 
-By default a read is linearizable: on any node, it sees every write that was acknowledged before it began. With \
-`consistency=local`, the node answers from its own state, which may be slightly behind. `min_index=N` makes the node wait until \
-it has applied log entry N. Use both to read your own write cheaply. A [fenced stray](operator_guide.md#stray-clusters) answers only \
-reads with `consistency=stray`.
+By default a read is linearizable: on any node, it sees every write that was acknowledged before it began. Without a leader, \
+it fails with `no_leader`. With `consistency=local`, the node answers from its own state, which may be slightly behind. \
+`min_index=N` makes the node wait until it has applied log entry N. Use both to read your own write cheaply. A \
+[fenced stray](operator_guide.md#stray-clusters) answers only reads with `consistency=stray`.
 ";
 
 /// The query parameters that [`READ_OPTIONS`] describes.
@@ -45,9 +45,9 @@ const ERRORS: &str = "
 An error is an RFC 9457 problem document ([Problem](#problem)). Decide by `code` and `retryable`, not by the text. A retryable \
 error means that the request had no effect and may succeed later.
 
-Any endpoint can return `unauthorized`, `forbidden`, `forbidden_origin`, `validation` or `overloaded`. One that takes a body \
-can also return `malformed_json`, `request_timeout`, `body_too_large` or `unsupported_media_type`. Each endpoint lists its \
-other codes.
+Any endpoint can return `unauthorized`, `forbidden`, `forbidden_origin`, `validation`, `overloaded` or `internal`. One that \
+takes a body can also return `malformed_json`, `request_timeout`, `body_too_large` or `unsupported_media_type`. Each \
+endpoint lists its other codes.
 
 | code | status | retryable | meaning |
 |---|---|---|---|

@@ -21,6 +21,10 @@ use api::ErrorCode::{
 use api::condition::Statement;
 use api::{access, admin as repairs, cluster as wire, run, service, task, worker};
 
+/// Why a submission is refused. A task may name a run that is unknown or has ended.
+const SUBMISSION_ERRORS: &[api::ErrorCode] =
+    &[TaskIdTaken, IdempotencyKeyReused, UnknownRun, InvalidState, InMaintenance, DiskFull];
+
 pub(super) fn all() -> Vec<Endpoint> {
     [
         node(),
@@ -123,7 +127,7 @@ fn task_rows() -> Vec<Endpoint> {
             .gives::<task::Submitted>(201, "The task is new, and stored on the disks of a majority.")
             .gives::<Repeated>(200, "The same task had been submitted before; its record.")
             .leader_only()
-            .refuses(&[TaskIdTaken, IdempotencyKeyReused, InMaintenance, DiskFull]),
+            .refuses(SUBMISSION_ERRORS),
         get("/api/tasks", VIEW, "Tasks in memory, in order of submission.", tasks::list)
             .query::<ListQuery>()
             .gives::<task::TaskPage>(200, "A page.")
@@ -132,7 +136,7 @@ fn task_rows() -> Vec<Endpoint> {
             .takes::<task::NewBatch>()
             .gives::<task::BatchSubmitted>(201, "All are stored on the disks of a majority.")
             .leader_only()
-            .refuses(&[TaskIdTaken, IdempotencyKeyReused, InMaintenance, DiskFull]),
+            .refuses(SUBMISSION_ERRORS),
         get("/api/tasks/{id}", VIEW, "One task with its attempts and its result.", tasks::show)
             .query::<Freshness>()
             .gives::<task::TaskRecord>(200, "The task.")
@@ -152,7 +156,7 @@ fn task_rows() -> Vec<Endpoint> {
             .may_take::<Nothing>()
             .gives::<task::TaskStanding>(200, "The task's state.")
             .leader_only()
-            .refuses(&[UnknownTask, InvalidState]),
+            .refuses(&[UnknownTask, InvalidState, IdempotencyKeyReused, DiskFull]),
         post("/api/tasks/retry", OPERATE, "Runs many failed tasks again.", tasks::retry_many)
             .takes::<task::RetryMany>()
             .gives::<task::Retried>(200, "How many, and whether there are more.")
@@ -162,7 +166,7 @@ fn task_rows() -> Vec<Endpoint> {
             .takes::<task::ResultReport>()
             .gives::<task::TaskStanding>(200, "Accepted, now or before.")
             .leader_only()
-            .refuses(&[UnknownTask, StaleToken, InvalidState]),
+            .refuses(&[UnknownTask, StaleToken, InvalidState, DiskFull]),
         get("/api/results", VIEW, "Finished tasks, from DuckDB.", results::list)
             .query::<results::ResultQuery>()
             .gives::<task::TaskPage>(200, "A page.")
@@ -229,7 +233,7 @@ fn run_rows() -> Vec<Endpoint> {
         .may_take::<Nothing>()
         .gives::<task::Retried>(200, "How many.")
         .leader_only()
-        .refuses(&[UnknownRun, InvalidState]),
+        .refuses(&[UnknownRun, InvalidState, DiskFull]),
         get("/api/runs/{run}/tests", VIEW, "The tests of a run, each with its last verdict.", runs::tests)
             .query::<runs::TestsQuery>()
             .gives::<run::RunTestPage>(200, "A page.")
@@ -281,7 +285,7 @@ fn worker_rows() -> Vec<Endpoint> {
             .takes::<worker::Register>()
             .gives::<worker::Welcome>(200, "The intervals and timeouts for the worker.")
             .leader_only()
-            .refuses(&[WorkerIdTaken]),
+            .refuses(&[WorkerIdTaken, DiskFull]),
         get(
             "/api/workers/{id}/activities",
             VIEW,
@@ -387,11 +391,11 @@ fn maintenance_rows() -> Vec<Endpoint> {
             "Turns maintenance mode on: no new tasks are accepted or assigned.",
             maintenance::enable,
         )
-        .may_take::<Nothing>()
+        .may_take::<wire::SwitchMaintenance>()
         .gives::<wire::Maintenance>(200, "The mode.")
         .leader_only(),
         post("/api/maintenance/disable", OPERATE, "Turns maintenance mode off.", maintenance::disable)
-            .may_take::<Nothing>()
+            .may_take::<wire::SwitchMaintenance>()
             .gives::<wire::Maintenance>(200, "The mode.")
             .leader_only(),
     ]
@@ -512,7 +516,7 @@ fn admin_rows() -> Vec<Endpoint> {
         .may_take::<Nothing>()
         .gives::<wire::Leadership>(200, "The new leader.")
         .refuses(super::NO_LEADER_ERRORS)
-        .refuses(&[InvalidState]),
+        .refuses(&[InvalidState, StaleEpoch]),
         post(
             "/api/admin/rejoin",
             OPERATE,
