@@ -24,8 +24,7 @@ pub(super) fn all() -> Vec<Endpoint> {
         )
         .takes::<RunCheckIn>()
         .gives::<FleetChanges>(200, "The changes.")
-        .leader_only()
-        .refuses(&[Unavailable]),
+        .leader_only(),
         post(
             "/api/workers/{id}/exits",
             WORK,
@@ -34,7 +33,6 @@ pub(super) fn all() -> Vec<Endpoint> {
         )
         .takes::<RunnerExit>()
         .answers(200, "The leader has it in memory, unless the run is over.", Content::AnyJson)
-        .leader_only()
-        .refuses(&[Unavailable]),
+        .leader_only(),
     ]
 }

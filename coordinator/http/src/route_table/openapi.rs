@@ -62,10 +62,11 @@ fn common_errors(endpoint: &Endpoint) -> Vec<ErrorCode> {
         codes.extend([Unauthorized, Forbidden]);
     }
     if endpoint.method != "GET" {
-        codes.push(UnsupportedMediaType);
+        // Even a request without a body can time out, because its order may have expired.
+        codes.extend([UnsupportedMediaType, RequestTimeout]);
     }
     if endpoint.body.is_some() {
-        codes.extend([MalformedJson, BodyTooLarge, RequestTimeout, Validation]);
+        codes.extend([MalformedJson, BodyTooLarge, Validation]);
     }
     if !endpoint.params.is_empty() || endpoint.path.contains('{') {
         codes.push(Validation);

@@ -16,7 +16,7 @@ use crate::routes::{
 use api::ErrorCode::{
     ChangePending, DiskFull, IdempotencyKeyReused, InvalidState, LeaseHeld, Maintenance as InMaintenance,
     RateLimited, StaleEpoch, StaleToken, TaskIdTaken, Unauthorized, Unavailable, UnknownMember,
-    UnknownOutcome, UnknownRun, UnknownTask, UnknownWorker, WorkerIdTaken,
+    UnknownOutcome, UnknownRun, UnknownTask, UnknownWorker, Validation, WorkerIdTaken,
 };
 use api::condition::Statement;
 use api::{access, admin as repairs, cluster as wire, run, service, task, worker};
@@ -249,7 +249,7 @@ fn run_rows() -> Vec<Endpoint> {
         get("/api/runs/{run}/running", VIEW, "What of a run is with workers now.", runs::running)
             .gives::<run::RunningBatches>(200, "The first thousand, the longest running first.")
             .leader_only()
-            .refuses(&[UnknownRun, Unavailable]),
+            .refuses(&[UnknownRun]),
     ]
 }
 
@@ -495,13 +495,12 @@ fn upgrade_rows() -> Vec<Endpoint> {
     vec![
         get(PATH, VIEW, "Can the cluster go back to an earlier release?", upgrade::show)
             .gives::<Upgrade>(200, "How far back it can go, and which features wait.")
-            .leader_only()
-            .refuses(&[Unavailable]),
+            .leader_only(),
         post(FINALIZE_PATH, ADMINISTER, "Finalizes an upgrade, which can't be undone.", upgrade::finalize)
             .may_take::<Nothing>()
             .gives::<Upgrade>(200, "The cluster has every feature.")
             .leader_only()
-            .refuses(&[InvalidState, Unavailable]),
+            .refuses(&[InvalidState]),
     ]
 }
 
@@ -513,7 +512,7 @@ fn admin_rows() -> Vec<Endpoint> {
             "This node transfers leadership to another voter.",
             admin::step_down,
         )
-        .may_take::<Nothing>()
+        .may_take::<repairs::AdminCall>()
         .gives::<wire::Leadership>(200, "The new leader.")
         .refuses(super::NO_LEADER_ERRORS)
         .refuses(&[InvalidState, StaleEpoch]),
@@ -648,7 +647,7 @@ fn containment_rows() -> Vec<Endpoint> {
         .takes::<spare::ReplaceMember>()
         .gives::<wire::MemberChanged>(200, "The spare gets the vote once it has caught up.")
         .refuses(super::NO_LEADER_ERRORS)
-        .refuses(&[InvalidState, StaleEpoch, ChangePending, UnknownMember, Unavailable]),
+        .refuses(&[InvalidState, StaleEpoch, ChangePending, UnknownMember]),
     ]
 }
 
@@ -667,7 +666,7 @@ fn settings_rows() -> Vec<Endpoint> {
 
 /// What a repair refuses.
 const REPAIR_REFUSALS: &[api::ErrorCode] =
-    &[InvalidState, StaleEpoch, Unavailable, DiskFull, UnknownOutcome, api::ErrorCode::Validation];
+    &[InvalidState, StaleEpoch, Unavailable, DiskFull, UnknownOutcome, Validation];
 
 fn repair<T: utoipa::ToSchema>(row: Endpoint) -> Endpoint {
     row.may_take::<repairs::AdminCall>().gives::<T>(200, "What was done.").refuses(REPAIR_REFUSALS)
@@ -707,7 +706,8 @@ fn history_copies() -> Vec<Endpoint> {
             admin::accept_history_loss,
         )),
         json(get(SUMMARY_PATH, PEERS, "How complete this node's history is.", history::summary)),
-        json(get(DIGESTS_PATH, PEERS, "Digests of a range of tasks.", history::digests)),
+        json(get(DIGESTS_PATH, PEERS, "Digests of a range of tasks.", history::digests))
+            .refuses(&[Validation]),
         file(get(ROWS_PATH, PEERS, "Rows of history for a peer.", history::rows)),
         file(get(HISTORY_PATH, PEERS, "The same as Parquet, for releases up to 0.1.1.", history::slice)),
     ]
@@ -725,12 +725,11 @@ fn access_and_description() -> Vec<Endpoint> {
             .gives::<access::NodeKeys>(200, "Those in force, and those of its next start."),
         get("/api/auth/revocations", OPERATE, "The revoked tokens.", revocations::list)
             .gives::<access::RevocationList>(200, "The list.")
-            .refuses(&[Unavailable])
             .leader_only(),
         post("/api/auth/revocations", ADMINISTER, "Revokes one token on every node.", revocations::revoke)
             .takes::<access::RevokeToken>()
             .gives::<access::Revocation>(200, "It is revoked, or was already.")
-            .refuses(&[InvalidState, Unavailable])
+            .refuses(&[InvalidState])
             .leader_only(),
         get("/api/docs", ANYBODY, "This description, as a page for people.", reference::show).answers(
             200,

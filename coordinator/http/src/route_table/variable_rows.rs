@@ -2,7 +2,7 @@
 
 use super::{Describe, Endpoint, OPERATE, WORK, post};
 use crate::routes::variables::{self, VariablesKept, VariablesRequest};
-use api::ErrorCode::{StaleToken, Unavailable};
+use api::ErrorCode::StaleToken;
 use api::variables::Variables;
 
 pub(super) fn all() -> Vec<Endpoint> {
@@ -20,6 +20,6 @@ pub(super) fn all() -> Vec<Endpoint> {
         .takes::<VariablesRequest>()
         .gives::<Variables>(200, "The values, or none if no client has offered them to this leader.")
         .leader_only()
-        .refuses(&[StaleToken, Unavailable]),
+        .refuses(&[StaleToken]),
     ]
 }
