@@ -327,8 +327,13 @@ async fn record_members_and_daemons(
     // The nodes' reports say which daemons are running.
     let cluster_id = cluster_id.to_owned();
     let view = verdict::observe_with(client, addresses, Some(&cluster_id), Duration::ZERO).await?.view;
-    let daemons = view.live_daemons().into_iter().filter_map(|daemon| view.daemon_address(daemon));
-    profile.daemons = daemons.filter(|daemon| daemon.is_secure).map(|daemon| daemon.url).collect();
+    let running = view.live_daemons();
+
+    // During an outage, the nodes may know of none. The user needs the last login's daemons again after it.
+    if !running.is_empty() {
+        let daemons = running.into_iter().filter_map(|daemon| view.daemon_address(daemon));
+        profile.daemons = daemons.filter(|daemon| daemon.is_secure).map(|daemon| daemon.url).collect();
+    }
     Ok(())
 }
 

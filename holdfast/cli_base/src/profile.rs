@@ -35,7 +35,7 @@ pub struct Profile {
     pub monitor_token: Option<String>,
     /// The recovery daemon that the user gave.
     pub recovery: Option<String>,
-    /// The daemons that served TLS on a member's host at the last login.
+    /// The daemons that served TLS on a member's host, at the last login that found any daemon running.
     pub daemons: Vec<String>,
 }
 

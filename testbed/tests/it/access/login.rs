@@ -105,6 +105,8 @@ fn one_login_serves_every_command() {
     let renewal =
         "echo open-sesame | holdfast login --monitor-ca view-ca.pem --monitor-token-file view.token";
     site.shows(renewal, 0, "logged in as ada (admin) until");
+    // A login learns of a daemon only once the nodes report its check-in.
+    site.soon_shows(renewal, "daemon        https://");
     assert_eq!(profile.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     for (line, text) in [
         ("holdfast status --json", r#""source": "monitor""#),
@@ -186,6 +188,25 @@ fn tokens_go_to_no_other_address(site: &Guarded) {
     site.shows(&format!("holdfast login --coordinators {node} --ca ca.pem"), 2, "requires a login");
     site.shows(&format!("holdfast incidents --monitor {monitor} --ca view-ca.pem"), 2, "requires a token");
     site.shows(&format!("holdfast repair resume --recovery {daemon} --ca ca.pem"), 1, "login --recovery");
+}
+
+#[test]
+fn a_renewal_that_hears_of_no_daemon_keeps_the_known_ones() {
+    let mut site = Guarded::new();
+    site.start_nodes();
+    site.soon_shows("holdfast members --coordinators $NODE1", "node-3");
+    site.shows("holdfast login --coordinators $NODE1", 0, "daemon        none");
+
+    let path = site.path(".config/holdfast/profile.json");
+    let read_profile = || serde_json::from_slice::<Value>(&std::fs::read(&path).unwrap()).unwrap();
+    let stopped_daemon = format!("https://127.0.0.1:{}", site.ports.as_slice()[7]);
+    let mut profile = read_profile();
+    profile["daemons"] = json!([stopped_daemon]);
+    profile["members"] = json!([]);
+    std::fs::write(&path, profile.to_string()).unwrap();
+
+    site.shows("holdfast login", 0, &format!("daemon        {stopped_daemon}"));
+    assert_ne!(read_profile()["members"], json!([]), "the renewal has not asked the cluster");
 }
 
 #[test]
