@@ -28,7 +28,8 @@ run_part() { # NAME
         thorough) thorough_part ;;
         interfaces) interfaces_part ;;
         kubernetes) kubernetes_part ;;
-        deployments | sites | upgrades | life) prepare_containers; slow_part "$1" ;;
+        deployments | sites | upgrades) prepare_containers; slow_part "$1" ;;
+        life) life_part ;;
         *) slow_part "$1" ;;
     esac
 }
@@ -111,6 +112,29 @@ kubernetes_part() {
     else
         row skipped "$name" "$lacking"
     fi
+}
+
+# Debug builds of five nodes and their daemons can saturate two cores, and the outage that follows fails the test.
+life_part() {
+    if container_tools; then
+        step "optimized package" package_optimized_programs
+        slow_part life
+    else
+        row skipped "slow: life" "it needs root and the Debian packages ${container_packages[*]}"
+    fi
+}
+
+# Unlike `./dev release`, this shares its build with `./dev build`, and makes only the Debian package.
+package_optimized_programs() {
+    # If the build fails, no test may find the package of the debug programs instead.
+    rm -rf release
+    containers_are_prepared=''
+
+    setup --prebuilt
+    build_programs release || return
+
+    choose_architecture "$(uname -m)"
+    make_debian_package "$(target_folder)/release" --profile release --fast
 }
 
 slow_part() { # NAME
