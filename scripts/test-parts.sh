@@ -126,7 +126,7 @@ life_part() {
 
 # Unlike `./dev release`, this shares its build with `./dev build`, and makes only the Debian package.
 package_optimized_programs() {
-    # If the build fails, no test may find the package of the debug programs instead.
+    # The debug package goes first, so that a failed build can't leave it to the test. A later part has to make it again.
     rm -rf release
     containers_are_prepared=''
 
